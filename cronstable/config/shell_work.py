@@ -82,6 +82,8 @@ _CHANGES_LOOKUP: Final = re.compile(
     r"""PATH=|\(\s*\)|\(\(|\[\[|(^|[\s;&|({'"])(\.|source|eval|case|function|alias|-\w*l\w*c|sh -l|--login)\s"""
 )
 """Matches a command in which a name may be something else than a program on the job's PATH."""
+_RELEASE: Final = re.compile(r"/releases/[^/\s]+")
+"""Matches the folder that tools such as Capistrano and Deployer create for each deployment."""
 _LITERAL_NAME: Final = re.compile(r"/[\w.+@/ -]+|(?!(break|continue|return|shift|disown|popd|getopts)$)\w[\w.+-]*")
 
 
@@ -131,6 +133,20 @@ def find_work(commands: Sequence[list[str]]) -> list[str] | None:
     candidates = [words for words in commands if not _is_preparation(words)]
     main = [words for words in candidates if not _match_start(_SIDE_WORK, words)]
     return next(iter(main or candidates), None)
+
+
+def describe_work(text: str) -> str:
+    """Return a text that is equal for two commands that do the same work, or "" if the command has no program.
+
+    It has the directory, the other machine or container, and the program with its arguments. It leaves out
+    redirections, filters and local launchers.
+    """
+    commands = list_commands(text)
+    if (work := find_work(commands)) is None:
+        return ""
+    directories = [words[-1] for words in commands if words[0] == "cd"]
+    remote = [shlex.join(words) for words in _list_layers(text, 0) if _match_start(_LEAVES_MACHINE, words)]
+    return _RELEASE.sub("/", shlex.join([*directories, *remote, *work]))
 
 
 def is_guard(words: list[str]) -> bool:

@@ -325,10 +325,12 @@ class HealthJudge:
         return bool(self._list_series(self._facts.blocked_jobs, job)) or self._lacks_parent(job, runs)
 
     def _explain_other_server(self, job: Job) -> str | None:
-        """Say that an imported job is not this server's, if no other node's runs show that."""
+        """Return a note for a job that was imported on another server, or None."""
         options = job.options
-        if not options.imported_from or options.runs_on(self._facts.node) or self._facts.source in ("store", "peers"):
+        if not options.imported_from or options.runs_on(self._facts.node):
             return None
+        if self._facts.source in ("store", "peers"):
+            return None  # This node sees the other server's runs, and shows those instead.
         return f"it runs only on {', '.join(options.on_nodes)}"
 
     def _explain_no_node(self, job: Job) -> str | None:

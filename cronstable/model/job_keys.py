@@ -171,7 +171,8 @@ _IDENTITY: Final = (
         _mapping(
             "The line of a crontab that the job replaces. `import crontab --into` writes it, and `switch` reads it.",
             {"host": "web1", "crontab": "/etc/cron.d/shop"},
-            host=_text("The name of the server that has the crontab.", "web1"),
+            # An empty name would tie the job to no server, so that every node would run it.
+            host={**_text("The name of the server that has the crontab.", "web1"), "minLength": 1},
             crontab=_text("The path of the crontab.", "/etc/cron.d/shop"),
             crontabChecksum=_text("Shows whether the crontab has changed since the import.", "5d41402abc4b2a76"),
             lineChecksum=_text("Identifies the job's line in the crontab.", "7c211433f0207159"),

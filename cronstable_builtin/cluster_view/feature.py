@@ -214,5 +214,5 @@ class ClusterViewFeature:
         fields.run_logs = self._run_output
         fields.different_jobs = self.differences.lasting
         fields.output_faults = {**fields.output_faults, **self._run_output.describe_faults()}
-        if warning := self.status_exchange.zones.describe(self.status_exchange.list_statuses()):
+        if warning := self.status_exchange.describe_zones():
             fields.warnings = {**fields.warnings, "zone-warning": warning}

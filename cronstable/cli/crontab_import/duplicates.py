@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os.path
 import re
-import shlex
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -22,14 +21,12 @@ from cronstable.cli.crontab_import.machine import Machine, find_owner
 from cronstable.cli.crontab_import.marks import MARK, hash_line
 from cronstable.cli.crontab_import.syntax import Kind, classify, translate
 from cronstable.config.crontabs.reader import CronLine, CrontabReader
-from cronstable.config.shell_work import find_work, list_commands
+from cronstable.config.shell_work import describe_work
 from cronstable.model.job import Job
 from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
 
 _HEADING: Final = re.compile(r'\s*# From (?:([^\s"]+)|("(?:[^"\\]|\\["\\])*"))')
 """Matches the comment with which the printed form names the crontab of the jobs below it."""
-_RELEASE: Final = re.compile(r"/releases/[^/\s]+")
-"""Matches the folder that tools such as Capistrano and Deployer create for each deployment."""
 _MAX_LINES: Final = 2 * MAX_JOBS
 
 
@@ -146,10 +143,12 @@ def _match_commands(path: str, texts: dict[int, str], by_command: dict[object, l
     by_work = defaultdict[str, list[Job]](list)
     for job in chain.from_iterable(by_command.values()):
         if job.name not in matched and isinstance(job.command, str):
-            by_work[_describe_work(job.command)].append(job)
-    by_work.pop("", None)
-    for number, line in lines if by_work else ():
-        if job := _choose_job(line, by_work.get(_describe_work(line.command), ())):
+            by_work[describe_work(job.command)].append(job)
+    by_work.pop("", None)  # Such commands have no program to compare.
+    if not by_work:
+        return matches
+    for number, line in lines:
+        if job := _choose_job(line, by_work.get(describe_work(line.command), ())):
             matches.setdefault(number, job)
     return matches
 
@@ -161,15 +160,6 @@ def _read_lines(path: str, texts: dict[int, str]) -> Iterator[tuple[int, CronLin
         reader = CrontabReader(lambda *_: None, system=_is_system(path), path="", offline=True)
         for line in reader.parse(text):
             yield numbers[line.number - 1], line
-
-
-def _describe_work(command: str) -> str:
-    """Return a command's directory, program and arguments. Redirections, filters and launchers do not count."""
-    commands = list_commands(command)
-    if (work := find_work(commands)) is None:
-        return ""
-    directories = [words[-1] for words in commands if words[0] == "cd"]
-    return _RELEASE.sub("/", shlex.join([*directories, *work]))
 
 
 def _choose_job(line: CronLine, jobs: Sequence[Job]) -> Job | None:

@@ -7,6 +7,8 @@ from collections import Counter
 from collections.abc import Container, Sequence
 from typing import Final
 
+from cronstable.cli.crontab_import.syntax import Kind, classify
+
 MARK: Final = "#moved-to-cronstable "
 """The prefix that turns an imported line into a comment."""
 SHORT_CHECKSUM: Final = 16
@@ -29,9 +31,12 @@ def hash_crontab(lines: Sequence[str]) -> str:
 
 
 def hash_content(lines: Sequence[str]) -> str:
-    """Identify what a crontab says, without marks and comments. ``crontab FILE`` puts the time into a comment."""
+    """Return a checksum of a crontab's jobs and variables, whether or not they are marked.
+
+    Comments do not count, because Debian's ``crontab`` writes the time of each installation into one.
+    """
     unmarked = (line.removeprefix(MARK) for line in lines)
-    content = [line for line in unmarked if line.strip() and not line.lstrip().startswith("#")]
+    content = [line for line in unmarked if classify(line) is not Kind.COMMENT]
     return hashlib.sha256(encode_lines(content)).hexdigest()[:SHORT_CHECKSUM]
 
 

@@ -45,7 +45,7 @@ def switch_command() -> None:
 @_CONFIG_OPTION
 @click.pass_context
 def from_cron_command(context: click.Context, path: str) -> None:
-    """Turn the imported lines into comments. Then start the service.
+    """Take the imported lines out of cron. They become comments, so start the service afterwards.
 
     \b
     cronstable switch from-cron && systemctl enable --now cronstable
@@ -209,20 +209,20 @@ def to_cron_command(context: click.Context, path: str) -> int:
             say(f"{crontab} was not changed: {error.strerror}; correct that, and repeat the command")
             has_error = True
     click.echo(f"Put {format_count(count, 'line')} back into cron.")
-    for message in _describe_jobs_without_lines(machine, path):
-        say(message)
-        has_error = True
-    return 1 if has_error else 0
-
-
-def _describe_jobs_without_lines(machine: Machine, path: str) -> Iterator[str]:
-    """Name the imported jobs that cron does not run. A deployment or a user may have removed their marked lines."""
     config = load_once(path, offline=True).config
     if config is None:
         say(f"warning: {path} cannot be loaded, so check yourself that cron has a line for each of its jobs")
-        return
-    machine = machine.named_as_in(config.jobs)
-    jobs = [job for job in config.jobs if job.options.enabled and job.options.imported_from.get("host") == machine.host]
+    else:
+        for message in _describe_jobs_without_lines(machine.named_as_in(config.jobs), config):
+            say(message)
+            has_error = True
+    return 1 if has_error else 0
+
+
+def _describe_jobs_without_lines(machine: Machine, config: Config) -> Iterator[str]:
+    """Name the imported jobs that cron does not run. A deployment or a user may have removed their marked lines."""
+    enabled = (job for job in config.jobs if job.options.enabled)
+    jobs = [job for job in enabled if job.options.imported_from.get("host") == machine.host]
     # Equal lines have the same checksum, and are all found as one of their jobs.
     in_cron = [each.job.options.imported_from for each in find_duplicates(jobs, machine, machine.host)]
     found = {(origin["crontab"], origin["lineChecksum"]) for origin in in_cron}

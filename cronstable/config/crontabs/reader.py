@@ -387,7 +387,10 @@ def _is_quoted(value: str) -> bool:
 
 
 def _split_input(command: str) -> tuple[str, str | None]:
-    """Return the program, and the lines after a ``%``. As in cron, the last of them gets a line break too."""
+    """Split a command at its first ``%`` into the program and its standard input. Without a ``%``, the input is None.
+
+    As in cron, each further ``%`` is a line break, and an input that is not empty ends with one.
+    """
     program, *rest = (part.replace("\\%", "%") for part in _PERCENT.split(command))
     if not rest:
         return program, None

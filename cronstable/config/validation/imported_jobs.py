@@ -26,8 +26,12 @@ _NAMED: Final = 10
 def check_imported_jobs(
     job_set: JobCollector, cluster: ClusterConfig | None, node: str, own_host: str | None, zone: tzinfo
 ) -> None:
-    """Report the advisories. ``own_host`` is this machine's name in the imported files, and ``zone`` its time zone."""
+    """Warn of imported jobs that would leave their server, or that would not run here as they did there.
+
+    ``own_host`` is this machine's name in the imported files. ``zone`` is this machine's time zone.
+    """
     elects = cluster is not None and cluster.elect_leader
+    may_lead = elects and not job_set.never_leads
     tied, unplaced = [], []
     for job in job_set.jobs:
         if not (job.options.enabled and _is_imported(job_set, job)):
@@ -36,7 +40,7 @@ def check_imported_jobs(
             tied.append(job)
         if elects and not any(layer.has(("clusterPolicy",)) for layer in job_set.list_layers(job.name)):
             unplaced.append(job)
-        elif _may_have_moved_here(job.options, node, own_host, elects=elects):
+        elif _may_have_moved_here(job.options, node, own_host, may_lead=may_lead):
             for problem in (*_check_needs(job, node), *_check_zone(job, node, zone)):
                 job_set.report_at(job.name, problem, "cronstable")
     _report_unplaced(job_set, unplaced)
@@ -96,13 +100,13 @@ def _report_wrong_name(
         job_set.findings.faults[finding] = None
 
 
-def _may_have_moved_here(options: JobOptions, node: str, own_host: str | None, *, elects: bool) -> bool:
+def _may_have_moved_here(options: JobOptions, node: str, own_host: str | None, *, may_lead: bool) -> bool:
     """Return True if this node may run the job, although it may not be the server that the job came from."""
     host = options.imported_from.get("host")
     if host is not None and host == own_host:
         return False
     if options.cluster_policy is not ClusterPolicy.EVERY_NODE:
-        return elects
+        return may_lead
     return host is not None and options.runs_on(node)
 
 

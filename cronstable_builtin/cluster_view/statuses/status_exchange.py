@@ -78,7 +78,7 @@ class StatusExchange:
     def __attrs_post_init__(self) -> None:
         self.peers = PeerTransport(self._exchange, self._receive, self._clock)
         self._store = StoreTransport(self._state, self._receive, self._clock)
-        self.zones = ZoneComparison(self._loaded)
+        self._zones = ZoneComparison(self._loaded)
         self._zone: HostZone | None = None
         self._woken = EventWakeup()
         self._outlasts_stop = anyio.Event()
@@ -337,7 +337,7 @@ class StatusExchange:
             self._announce_pauses_until = boot + ANNOUNCE_FOR
         peers = frozenset(self.peers.list_peers())
         job_set = self._loaded.config.job_set_id
-        zone = self.zones.own
+        zone = self._zones.own
         if job_set != self._job_set or zone != self._zone or not peers <= self._known_peers:
             self._announce_until = boot + ANNOUNCE_FOR
         self._job_set, self._zone, self._known_peers = job_set, zone, peers
@@ -379,15 +379,22 @@ class StatusExchange:
             zone=zone,
         )
 
+    def describe_zones(self) -> str | None:
+        """Return the warning about nodes with another time zone, or None."""
+        if self._zones.own is None:
+            return None
+        return self._zones.describe(self.list_statuses())
+
     def _should_publish(self, status: NodeStatus) -> bool:
         """Return True if the status has something that another node needs."""
         # Only an entry can be withdrawn. Elsewhere, a status without the calls has to replace the last one.
         had_calls = self._claims.entry is None and self._published is not None and bool(self._published.calls)
         has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
         announces = self._boot() < max(self._announce_until, self._announce_pauses_until)
-        has_problem = any(each.has_problem for each in (status, *self.list_statuses()))
+        others = self.list_statuses()
+        has_problem = any(each.has_problem for each in (status, *others))
         has_items = any((status.heard, status.retries, status.alerts, status.breaches, status.faults))
-        has_other_zone = bool(self.zones.find_different(self.list_statuses()))
+        has_other_zone = bool(self._zones.find_different(others))
         return has_details or announces or has_problem or has_items or has_other_zone
 
     def _encode(self, status: NodeStatus) -> Json:

@@ -1,4 +1,7 @@
-"""Finds the nodes that read the leader's jobs in another time zone. The job-set ID does not show that."""
+"""Warns if the nodes have different time zones, and a job that follows the leader uses the host's zone.
+
+Such nodes have the same job-set ID, although a new leader would start the job at another time.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,8 @@ class ZoneComparison:
         """Return the zone of each node whose clocks show another time. Two names for the same times are equal."""
         if (own := self.own) is None:
             return {}
-        zones = {each.node: each.zone for each in others if each.zone and each.node != self._loaded.node}
+        zones = {each.node: each.zone for each in others if each.zone is not None}
+        zones.pop(self._loaded.node, None)  # The status of this node's former process can have its former zone.
         return {node: zones[node] for node in sorted(zones) if zones[node].offsets != own.offsets}
 
     def describe(self, others: Iterable[NodeStatus]) -> str | None:

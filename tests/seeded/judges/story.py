@@ -69,8 +69,7 @@ class Story:
 
     def _has_successor(self, job, at, end):
         """Return True if a newer occurrence of a ``Replace`` job was due at ``end``, and took the place at once."""
-        # A daemon's virtual clock can be some microseconds ahead of the one that times the runs.
-        newer = (each for each in self.runs_of[job.name] if at < each.at <= end + MOMENT / 10)
+        newer = (each for each in self.runs_of[job.name] if at < each.at <= end)
         return job.overlap == "Replace" and any(0 <= each.start - end <= POLL for each in newer)
 
     def get_end(self, name, at):

@@ -51,17 +51,17 @@ def advise(load_files):
 
 
 def test_an_election_names_the_printed_jobs_without_a_policy(advise):
-    def count(*texts, **cluster):
-        return sum("follow the leader" in text for text in advise(*texts, **cluster))
-
-    assert count(OLDER, node=None) == 0
+    assert advise(OLDER, node=None) == [
+        "`clusterPolicy` has no effect without `cluster`, so every daemon with this file runs the job"
+    ]
     assert advise(OLDER) == [
         "without `clusterPolicy`, these imported jobs leave their server and follow the leader: certbot, worker; "
         "@reboot then runs once in the cluster, and no longer at each boot: worker"
     ]
-    assert count(OLDER + "sharedDefaults: {clusterPolicy: EveryNode}") == 0
-    assert count(OLDER.replace("producesStdout: false, ", "")) == 0
-    assert count(OLDER, PRINTED.read_text(encoding="utf-8")) == 2
+    assert advise(OLDER + "sharedDefaults: {clusterPolicy: EveryNode}") == []
+    assert advise(OLDER.replace("producesStdout: false, ", "")) == []
+    # This case comes last, because its second file stays in the folder.
+    assert sum("follow the leader" in text for text in advise(OLDER, PRINTED.read_text(encoding="utf-8"))) == 2
 
 
 def test_a_node_whose_name_leaves_its_jobs_behind_is_warned(advise):
@@ -101,6 +101,18 @@ def test_a_node_in_another_zone_says_that_the_command_sees_its_time(load_files, 
     result = load_files({"0.yaml": job, "cluster.yaml": CLUSTER % "host-1"}, path="", environ={"TZ": "America/Lima"})
     wanted = "on node host-1, the command of a sees the time of America/Lima, not of Asia/Tokyo"
     assert [each.message for each in result.findings] == [wanted] * count
+
+
+def test_a_node_that_never_leads_needs_nothing_for_a_job_that_fails_over(load_files):
+    job = write("web1", clusterPolicy="Leader", timezone="Asia/Tokyo", command="/nowhere/renew")
+    cluster = CLUSTER % "host-1, neverLead: true"
+    assert [*load_files({"0.yaml": job, "cluster.yaml": cluster}, path="").findings] == []
+
+
+@pytest.mark.parametrize("host", ['""', "", "[web1]"])
+def test_a_host_that_names_no_server_is_an_error(load_files, errors, host):
+    text = write("web1").replace('"web1"', host)
+    assert [path for *_, path in errors(load_files(text))] == ["defaults.importedFrom.host"]
 
 
 def test_a_missing_user_does_not_hide_a_missing_program(advise):

@@ -112,10 +112,19 @@ def test_the_way_back_names_the_jobs_whose_lines_are_gone(imported):
     assert (done.err.count("\n"), "cron has no line for web1.root.backup;" in done.err) == (1, True)
 
 
-def test_a_line_with_the_folder_of_a_newer_release_is_found(server):
-    jobs = server.import_into(DEBIAN | {ROOT: "@daily cd /srv/releases/41 && bin/bill\n"}).jobs.values()
-    server.write({ROOT: "@daily cd /srv/releases/42 && bin/bill\n"})
-    assert [each.number for each in find_duplicates(jobs, server.machine, "web1")] == [1]
+@pytest.mark.parametrize(
+    ("moved", "active", "numbers"),
+    [
+        ("cd /srv/releases/41 && bin/bill", "cd /srv/releases/42 && bin/bill", [1]),
+        ("docker exec shop bill", "docker exec shop bill >/dev/null", [1]),
+        ("docker exec shop bill", "docker exec blog bill", []),
+        ("ssh db1 dump", "ssh db2 dump", []),
+    ],
+)
+def test_an_edited_line_is_found_if_it_does_the_same_work(server, moved, active, numbers):
+    jobs = server.import_into(DEBIAN | {ROOT: f"@daily {moved}\n"}).jobs.values()
+    server.write({ROOT: f"@daily {active}\n"})
+    assert [each.number for each in find_duplicates(jobs, server.machine, "web1")] == numbers
 
 
 def test_a_deployment_is_taken_out_again(imported):

@@ -663,7 +663,7 @@ def test_a_limit_of_files_is_noticed_though_the_notifier_hides_it() -> None:
         MESSAGES["success"](world)
         await world.delivered(1)
 
-    world(body)
+    assert [target for target, _ in world(body).reported] == ["ops"]
 
 
 def test_a_notifier_that_cannot_be_created_is_not_tried_again() -> None:
