@@ -39,11 +39,12 @@ class Site(Fleet):
         self.state_keys = {"catchUpWindow": "10m"}
         self.hosts, self.joined, self.merged, self.up = hosts, set(), set(), {}
         self.failing = {f"{host}.failing" for host in hosts}
+        self.job_keys = {}
 
     def load(self, hostname):
         self.election, self.state = ("claims", "shared") if hostname in self.joined else (None, "local")
         hosts = self.hosts if hostname in self.merged else [hostname]
-        self.jobs = [HELLO, *(job for host in hosts for job in list_jobs(host))]
+        self.jobs = [HELLO, *(job | self.job_keys for host in hosts for job in list_jobs(host))]
         return super().load(hostname)
 
     async def boot(self, host):
@@ -152,6 +153,31 @@ async def test_a_pause_of_all_jobs_stays_on_its_server_until_a_resume(paused, ma
         await site.wait_until(190)
         for host in "ab":
             assert site.list_times(f"{host}.often") == ([0, 60, 180] if host == paused else [0, 60, 120, 180])
+
+
+@pytest.mark.parametrize("back_at", [200, 400], ids=["before the retry", "after its time"])
+@virtual
+async def test_a_waiting_retry_of_a_rare_job_runs_once_on_its_own_server(back_at):
+    async with Site("ab").running() as site:
+        site.job_keys = {"onFailure": {"retry": {"maximumRetries": 1, "initialDelay": 120, "maximumDelay": 120}}}
+        site.failing = {"a.rare", "b.rare"}
+        await site.run_alone()
+        await site.wait_until(190)
+        site.failing.clear()
+        for host in "ab":
+            await site.up[host].stop()
+            await site.migrate(host)
+        await site.wait_until(back_at)
+        site.merged.update("ab")
+        for host in "ab":
+            await site.boot(host)
+        await site.wait_until(600)
+        for host in "ab":
+            starts = [(start.node, start.at - DUE) for start in site.starts if start.job == f"{host}.rare"]
+            assert starts == [(host, 180), (host, 180)]
+            said = await site.type("a", f"audit {host}.rare --since 1h")
+            assert "All ok" in said, said
+        assert [told for told in site.list_told() if told[0].endswith(".rare")] == []
 
 
 @virtual

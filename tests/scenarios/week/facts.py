@@ -7,7 +7,7 @@ after each full minute.
 
 import anyio
 
-from cronstable.api import Done, Drain, Pause, StartRun
+from cronstable.api import Done, Drain, Pause, StartRun, template_variables
 from tests.daemons import DUE, REPORT
 from tests.scenarios.paging_site import PAGER
 from tests.scenarios.week.story import AFTER, END, EVENT, Fact, at
@@ -145,6 +145,22 @@ async def measured(job):
     lines = (await fetch(job.node, "/metrics")).splitlines()
     values = [round(float(line.removeprefix(series))) for line in lines if line.startswith(series)]
     return classify(values, kept=[DUE], lost=[])
+
+
+@fact(
+    "that a cron line was told",
+    schedule="0 3 1 * *",
+    importedFrom={"host": "a", "crontab": "/etc/cron.d/pay", "crontabChecksum": "0" * 16, "lineChecksum": "0" * 16},
+    sections={"notify": {"events": ["reload_failure"], **REPORT}},
+)
+async def also_in_cron(job):
+    def count_messages():
+        return [template_variables(each).get("subject") for each in job.site.messages].count("jobs run twice on node a")
+
+    await job.wait_until(EVENT - 1)
+    assert count_messages() == 1
+    await job.wait_until(END)
+    return classify(count_messages(), kept=1, told=2)
 
 
 # -- work that waits

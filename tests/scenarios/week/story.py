@@ -14,7 +14,9 @@ import anyio
 from msgspec.structs import replace
 
 from cronstable.api import template_variables
+from cronstable.cli.crontab_import.duplicates import Duplicate
 from cronstable.testing.clock import run_virtual
+from cronstable_builtin.cron_lines import watch
 from tests.daemons import DUE
 from tests.scenarios.paging_site import add_pager
 from tests.setups import Guide, OneMachine
@@ -206,10 +208,15 @@ def observe(fact, event, facts):
     return result
 
 
+def _find_duplicates(jobs, machine, host):
+    """Stand in for crontabs in which the line of each imported job is active."""
+    return [Duplicate(job, job.options.imported_from["crontab"], 1) for job in jobs if job.options.imported_from]
+
+
 @cache
 def _play(setup, event, facts):
     try:
-        with patch.dict(os.environ, ENVIRON):
+        with patch.dict(os.environ, ENVIRON), patch.object(watch, "find_duplicates", _find_duplicates):
             return run_virtual(lambda: Story(setup, facts).play(event))
     except Exception as error:  # noqa: BLE001 - each test of the story raises it, without playing the story again
         return error
