@@ -136,6 +136,13 @@ class PrivateEngine:
         answer = self.api.get(f"/containers/{name}/json")
         return None if answer.status_code == 404 else answer.json()
 
+    def has_stopped(self, name):
+        answer = self.api.get(f"/containers/{name}/json")
+        if answer.is_server_error:
+            # Podman fails to read the cgroup of a process that has just exited.
+            return False
+        return not answer.raise_for_status().json()["State"]["Running"]
+
     def list_containers(self):
         return {one["Names"][0][1:]: one["State"] for one in self.api.get("/containers/json?all=1").json()}
 

@@ -108,7 +108,7 @@ class Harness:
         script = self.engine.shared / "script"
         script.write_text(f"printf '{output.decode()}'; exit {exit_code}")
         script.rename(self.engine.shared / self.engine.inspect(handle)["Config"]["Hostname"])
-        await self.node.wait_for(lambda: not self.engine.inspect(handle)["State"]["Running"])
+        await self.node.wait_for(lambda: self.engine.has_stopped(handle))
 
     async def count_running(self):
         return [*self.engine.list_containers().values()].count("running") - 1
@@ -264,7 +264,7 @@ async def test_a_burst_of_output_at_the_end_arrives_whole(engine, node):
         pieces.append(data)
         if len(pieces) == 1:
             (engine.shared / "go").touch()
-            await node.wait_for(lambda: not engine.inspect(handle)["State"]["Running"])
+            await node.wait_for(lambda: engine.has_stopped(handle))
 
     assert await runner.follow(handle, write) == RunEnd()
     assert b"".join(pieces).split() == [b"%d" % number for number in range(10_000)]
@@ -381,7 +381,7 @@ async def test_a_cut_connection_costs_no_output_or_says_so(engine, node, link, f
 async def test_a_container_that_ended_by_itself_has_its_own_duration(engine, node):
     ended, stopped = node.runner(**NEW, command=":"), node.runner(**NEW, command="sleep 700")
     handles = [await runner.start(node.request()) for runner in (ended, stopped)]
-    await node.wait_for(lambda: not engine.inspect(handles[0])["State"]["Running"])
+    await node.wait_for(lambda: engine.has_stopped(handles[0]))
     for runner, handle in zip((ended, stopped), handles, strict=True):
         await runner.cancel(handle, 0)
     state = engine.inspect(handles[0])["State"]
