@@ -140,7 +140,8 @@ async def test_encrypted_key_needs_sslpassword(make, server, tmp_path, monkeypat
     await make(username="by_cert", tls=tls, service="with").check()
     with pytest.raises(StoreUnavailable, match="the key is encrypted"):
         await make(username="by_cert", tls=tls, service="without").check()
-    with pytest.raises(StoreUnavailable, match=r"could not load private key file .*: bad decrypt"):
+    # With one random salt in 256, a wrong password gives valid padding. OpenSSL then rejects the key's format.
+    with pytest.raises(StoreUnavailable, match=r"could not load private key file .*: (bad decrypt|unsupported)"):
         await make(username="by_cert", url=f"{server.url}?sslmode=require&sslcert={cert}&sslkey={key}").check()
 
 
