@@ -138,7 +138,7 @@ class PrivateEngine:
 
     def has_stopped(self, name):
         answer = self.api.get(f"/containers/{name}/json")
-        if answer.is_server_error:
+        if self.name == "Podman" and answer.status_code == 500:
             # Podman fails to read the cgroup of a process that has just exited.
             return False
         return not answer.raise_for_status().json()["State"]["Running"]

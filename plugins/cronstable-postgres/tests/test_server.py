@@ -126,6 +126,20 @@ async def test_ssl_cert_file_adds_to_the_systems_cas(make, server, tmp_path, mon
             await make(**keys).check()
 
 
+# With one random salt in 256, a wrong password gives valid padding, and OpenSSL reports another error.
+# This key belongs to no certificate.
+KEY_WITH_FIXED_SALT = """\
+-----BEGIN ENCRYPTED PRIVATE KEY-----
+MIH0MF8GCSqGSIb3DQEFDTBSMDEGCSqGSIb3DQEFDDAkBBALUPPLdCvZ0cSjuuAf
+QXpiAgIIADAMBggqhkiG9w0CCQUAMB0GCWCGSAFlAwQBKgQQGPj2zLBqcfL/ElS4
+fWaovgSBkEr5u+JhGSaWZk2J+v7JG+LjDkMh7CyRKkUZlhoxbU+onGP3kDnQDc1/
+FRzfCQKHioS1l2siGhyqe5v8KnOSow76ksWv0zB7jKgoSm3RXYU106Y34KZa0DTA
+QrnJnWXnBsfu7YIjRrbKS5yV8M90OvUSAJfFh1ApP/0Sa97le1MEZIWnvFcNIhYp
+bYK5yJs3uA==
+-----END ENCRYPTED PRIVATE KEY-----
+"""
+
+
 async def test_encrypted_key_needs_sslpassword(make, server, tmp_path, monkeypatch):
     issued, cert, key = CA.issue_cert("client", common_name="by_cert"), tmp_path / "cert", tmp_path / "key"
     issued.cert_chain_pems[0].write_to_path(cert)
@@ -140,8 +154,8 @@ async def test_encrypted_key_needs_sslpassword(make, server, tmp_path, monkeypat
     await make(username="by_cert", tls=tls, service="with").check()
     with pytest.raises(StoreUnavailable, match="the key is encrypted"):
         await make(username="by_cert", tls=tls, service="without").check()
-    # With one random salt in 256, a wrong password gives valid padding. OpenSSL then rejects the key's format.
-    with pytest.raises(StoreUnavailable, match=r"could not load private key file .*: (bad decrypt|unsupported)"):
+    key.write_text(KEY_WITH_FIXED_SALT)
+    with pytest.raises(StoreUnavailable, match=r"could not load private key file .*: bad decrypt"):
         await make(username="by_cert", url=f"{server.url}?sslmode=require&sslcert={cert}&sslkey={key}").check()
 
 
@@ -569,11 +583,15 @@ async def test_new_node_creates_no_tables_beside_pg_restore(make, server, namesp
 
 
 async def test_restarted_node_replaces_tables_that_are_gone(make, server, namespace):
+    list_tables = f"SELECT tablename FROM pg_tables WHERE schemaname = '{namespace}' ORDER BY tablename"
     store = make(schema=namespace)
     await store.check()
     await store.aclose()
+    tables = server.query(list_tables)
+    assert ("cronstable_records",) in tables
     server.query(f"DROP SCHEMA {namespace} CASCADE")
     await make(schema=namespace).check()
+    assert server.query(list_tables) == tables
     await store.check()
 
 
