@@ -22,6 +22,7 @@ RELATED = {
     "gossip": ["scenarios/leaseless"],
     "heartbeat": ["scenarios/reporting"],
     "leadership": ["unit/election", "unit/test_facades.py"],
+    "messages": ["scenarios/reporting"],
     "model": ["scenarios/audit/test_one_state.py"],
     "monitors": ["scenarios/week"],
     "process": ["scenarios/runs"],

@@ -14,7 +14,7 @@ class Share:
         self.path.mkdir()
         point = str(self.path).replace(" ", "\\040")
         table.write_text(f"1 0 8:1 / / rw - overlay none rw\n2 1 0:50 / {point} rw shared:1 - nfs4 nas:/ rw\n")
-        monkeypatch.setattr("cronstable.plugin.mounts.MOUNT_TABLE", str(table))
+        monkeypatch.setattr("cronstable.system.mounts.MOUNT_TABLE", str(table))
         self._leases = []
 
     def write(self, name, text):

@@ -15,9 +15,9 @@ from msgspec import structs
 from cronstable.config import LoadResult, format_findings, load
 from cronstable.config.shares import load_in_time
 from cronstable.plugin.manager import Plugins, load_plugins
-from cronstable.plugin.share_reads import ShareReads
 from cronstable.system.clock import SystemClock
 from cronstable.system.import_record import ImportRecord
+from cronstable.system.share_reads import ShareReads
 
 
 def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:

@@ -30,8 +30,8 @@ from cronstable.plugin.contract.notifier import HealthChange
 from cronstable.plugin.descriptors import Section
 from cronstable.plugin.hints import SHARED_DEFAULTS
 from cronstable.plugin.manager import Plugins
-from cronstable.plugin.share_reads import ShareReads
 from cronstable.system.clock import SystemClock
+from cronstable.system.share_reads import ShareReads
 
 DESTINATION_TIMEOUT: Final[Seconds] = 20.0
 TOTAL_TIMEOUT: Final[Seconds] = 60.0

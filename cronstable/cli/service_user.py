@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from cronstable.cron.phrases import join_words
-from cronstable.plugin.text_files import read_leniently
+from cronstable.system.text_files import read_leniently
 
 PACKAGED_USER: Final = "cronstable"
 """The ``User`` in the unit that this project ships."""

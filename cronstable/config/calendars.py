@@ -27,8 +27,8 @@ from cronstable.plugin.discovery import format_error
 from cronstable.plugin.errors import FactoryError, InvalidSettings, PluginError
 from cronstable.plugin.hints import CALENDAR_SOURCE
 from cronstable.plugin.manager import Plugins, load_factory
-from cronstable.plugin.share_reads import NO_ANSWER
-from cronstable.plugin.text_files import read_leniently
+from cronstable.system.share_reads import NO_ANSWER
+from cronstable.system.text_files import read_leniently
 
 SECTION: Final = "calendars"
 _MAX_NAME_LENGTH: Final = 100

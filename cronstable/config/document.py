@@ -21,7 +21,7 @@ from cronstable.config.pasted import SPACES, check_command, check_value, may_be_
 from cronstable.config.yaml_hints import suggest_fix
 from cronstable.model.finding import Finding, KeyPath, Severity
 from cronstable.model.job import Json
-from cronstable.plugin.text_files import has_bad_bytes
+from cronstable.system.text_files import has_bad_bytes
 
 _BAD_BYTE_BASE: Final = 0x10FE00
 """Bytes that are not UTF-8 pass the parser as private-use characters, counted from this one."""

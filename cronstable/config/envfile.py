@@ -8,7 +8,7 @@ from typing import Final
 
 from cronstable.config.pasted import check_line_end, check_value
 from cronstable.config.shell_text import refers_to_variable
-from cronstable.plugin.text_files import has_bad_bytes, read_leniently, split_lines
+from cronstable.system.text_files import has_bad_bytes, read_leniently, split_lines
 
 _NAME: Final = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_.-]*)")
 _QUOTED_WITH_COMMENT: Final = r"""("(?:[^"\\]|\\.)*"|'[^']*')(?:\s+#.*|#[^"']*)"""

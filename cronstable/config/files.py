@@ -15,8 +15,8 @@ from cronstable.config.crontabs.reader import has_crontab_entry, looks_like_cron
 from cronstable.config.document import Map, YamlDocument, parse
 from cronstable.config.model import Findings
 from cronstable.model.finding import Finding, Severity
-from cronstable.plugin.share_reads import check_in_time
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently, read_without_timeout, split_lines
+from cronstable.system.share_reads import check_in_time
+from cronstable.system.text_files import MAX_CONFIG_BYTES, read_leniently, read_without_timeout, split_lines
 
 _YAML_SUFFIXES: Final = (".yml", ".yaml")
 _FILE_PATTERNS: Final = ("*.yaml", "*.yml", "*.crontab", "*.cron", "crontab")

@@ -18,10 +18,10 @@ from cronstable.config.document import Map, Seq
 from cronstable.config.model import MachineProblem
 from cronstable.config.validation.conversion import PATH_KEYS, Rule
 from cronstable.config.validation.shell_forms import check_shell_forms
+from cronstable.model.expanded_text import ExpandedText
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
-from cronstable.plugin.expanded_text import ExpandedText
-from cronstable.plugin.share_reads import check_in_time
+from cronstable.system.share_reads import check_in_time
 
 _REFERENCE: Final = re.compile(r"\$(?:\$|\{([A-Za-z_][A-Za-z0-9_]*)(:-([^}]*))?\})")
 _SHELL_KEYS: Final = frozenset({"command", "shell"})

@@ -28,7 +28,7 @@ from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, FailsWhe
 from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.hints import REPORTING_KEYS
 from cronstable.plugin.manager import Plugins
-from cronstable.plugin.text_files import read_leniently
+from cronstable.system.text_files import read_leniently
 
 _FIELD_BY_KEY: Final = {name: key.field for name, key in JOB_KEYS.items() if key.field is not None}
 _THRESHOLDS: Final = ("maxTimeSinceSuccessSeconds", "lateAfterSeconds", "maxRuntimeSeconds", "minRuntimeSeconds")

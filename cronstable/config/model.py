@@ -22,7 +22,7 @@ from cronstable.model.printable import format_count
 from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.manager import Provided
-from cronstable.plugin.share_reads import NO_ANSWER, ShareReads
+from cronstable.system.share_reads import NO_ANSWER, ShareReads
 
 SKIPPED: Final = "skipped "
 """The beginning of each note about a check that offline validation leaves out."""

@@ -14,7 +14,7 @@ from cronstable.config.interpolate import Interpolator
 from cronstable.config.limits import MAX_INCLUDE_DEPTH
 from cronstable.config.model import Findings, LoadAborted
 from cronstable.model.finding import Severity
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
+from cronstable.system.text_files import MAX_CONFIG_BYTES, read_leniently
 
 
 class SectionReader(Reader, kw_only=True):

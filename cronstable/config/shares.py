@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from cronstable.config.model import LoadResult
 from cronstable.model.finding import Finding, Severity
-from cronstable.plugin.share_reads import NO_ANSWER, ShareReads
+from cronstable.system.share_reads import NO_ANSWER, ShareReads
 
 CALENDAR_TRIES: Final = 4
 """How often a start tries a calendar's share. It may only be slow, and without the dates no missed run is found."""

@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from cronstable.config.files import list_directory, make_stamp
-from cronstable.plugin.share_reads import read_in_time
+from cronstable.system.share_reads import read_in_time
 
 _HASH_LIMIT: Final = 64 * 1024
 """Size in bytes up to which a file's content is hashed."""

@@ -15,7 +15,7 @@ from cronstable.model.crontab_lines import is_named_by_line
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, Json
 from cronstable.model.redaction import is_secret_variable
-from cronstable.plugin.connection import redact_urls
+from cronstable.system.connection import redact_urls
 
 MAX_JOBS_ON_MACHINE: Final = 100
 """Each of these names takes a file descriptor."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from cronstable.model.cluster_view import ClusterView, PeerStatus, PeerView
-from cronstable.plugin.connection import redact_urls
+from cronstable.system.connection import redact_urls
 
 NAMED_PEERS: Final = 5
 

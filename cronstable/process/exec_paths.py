@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from cronstable.plugin.mounts import Mounts
+from cronstable.system.mounts import Mounts
 
 _HEAD_BYTES: Final = 4096
 _MAX_INTERPRETERS: Final = 6

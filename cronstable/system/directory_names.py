@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from cronstable.plugin.mounts import Mounts
+from cronstable.system.mounts import Mounts
 
 _FLOCK: Final = struct.Struct("hhqqi4x")
 

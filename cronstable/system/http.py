@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import HttpByteStream, HttpResponse, HttpStream
-from cronstable.plugin.keepalive import PROBES, list_keepalive_options
-from cronstable.plugin.network import explain_connection_error
-from cronstable.plugin.trust import load_system_cas
+from cronstable.system.keepalive import PROBES, list_keepalive_options
+from cronstable.system.network import explain_connection_error
 from cronstable.system.proxies import Proxy, fall_back_on_http_proxy, find_proxy
+from cronstable.system.tls.trust import load_system_cas
 
 if TYPE_CHECKING:
     import httpx

@@ -15,7 +15,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from cronstable.plugin.mounts import LOCAL_FILE_SYSTEMS
+from cronstable.system.mounts import LOCAL_FILE_SYSTEMS
 
 _LOCKABLE: Final = LOCAL_FILE_SYSTEMS | {"overlay"}
 """The file systems whose locks one kernel manages."""

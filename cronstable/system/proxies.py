@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from cronstable.plugin.network import ProxyFault
+from cronstable.system.network import ProxyFault
 
 
 class Proxy(Struct, frozen=True):

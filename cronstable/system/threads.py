@@ -17,7 +17,7 @@ import anyio
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
-from cronstable.plugin.mounts import FILE_LANE
+from cronstable.system.mounts import FILE_LANE
 
 T = TypeVar("T")
 

@@ -18,8 +18,8 @@ from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, 
 from cronstable.plugin.contract.election import ElectionContext
 from cronstable.plugin.contract.host import FleetReport, HostSnapshot, ReloadHealth
 from cronstable.plugin.contract.system import FileSystem, Http, HttpResponse, ProcessEnd, Processes, Threads
-from cronstable.plugin.mounts import FILE_LANE
 from cronstable.system.http import HttpxClient
+from cronstable.system.mounts import FILE_LANE
 
 if TYPE_CHECKING:
     import ssl

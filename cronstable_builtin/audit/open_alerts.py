@@ -7,10 +7,10 @@ from types import MappingProxyType
 
 from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.state.rules.records import decode_run, encode_run
+from cronstable.judging import make_judge
 from cronstable.model.account import Series, judge_row
 from cronstable.model.cluster_facts import SeriesByJob
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.judging import make_judge
 from cronstable_builtin.cluster_view.rules.node_status import MAX_ALERTS, SharedAlert
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 

@@ -21,12 +21,12 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS
+from cronstable.messages.report_text import NAMED_JOBS
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.printable import format_names
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.plugin.contract.notifier import HealthChange
-from cronstable.plugin.report_text import NAMED_JOBS
 from cronstable.system.background_tasks import BackgroundTasks
 from cronstable_builtin.audit.rules.rollbacks import find_backup_end, list_lost_rows, make_doubts
 from cronstable_builtin.cluster_view.runs.replica import Replica, ReplicaObserver

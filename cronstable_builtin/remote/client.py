@@ -20,9 +20,9 @@ from msgspec import Struct
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
-from cronstable.plugin.keepalive import list_keepalive_options
-from cronstable.plugin.text_files import read_leniently
-from cronstable.plugin.trust import UNKNOWN_ISSUER, describe_cas, load_system_cas
+from cronstable.system.keepalive import list_keepalive_options
+from cronstable.system.text_files import read_leniently
+from cronstable.system.tls.trust import UNKNOWN_ISSUER, describe_cas, load_system_cas
 from cronstable_builtin.answers.common import Answer, ErrorJson
 from cronstable_builtin.answers.runs import RunRowJson, RunsJson
 from cronstable_builtin.remote.refusals import is_about_node, read_job, reword

@@ -14,7 +14,7 @@ from cronstable.cli.terminal import sanitize
 from cronstable.config.validation.params import InvalidParams, accept_values
 from cronstable.model.job import JobOptions, Json
 from cronstable.model.runs import Params
-from cronstable.plugin.text_files import MAX_SMALL_FILE_BYTES, read_secret_file, read_stream
+from cronstable.system.text_files import MAX_SMALL_FILE_BYTES, read_secret_file, read_stream
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeError, to_rows
 

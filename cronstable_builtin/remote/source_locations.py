@@ -11,7 +11,7 @@ from cronstable.config.merge import Layer
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Job, Json
 from cronstable.plugin.hints import SHARED_DEFAULTS
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
+from cronstable.system.text_files import MAX_CONFIG_BYTES, read_leniently
 
 
 class KeyLocator:

@@ -21,6 +21,7 @@ from cronstable.engine.retry.lookup import RetryLookup
 from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.rules.records import decode_run, encode_run
+from cronstable.judging import make_judge
 from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
@@ -31,7 +32,6 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import Refused, StartRun
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.judging import make_judge
 from cronstable_builtin.cluster_view.statuses.leader_calls import ANSWER_TIMEOUT, LeaderCalls
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_builtin.repairs.date_finder import DateFinder

@@ -25,9 +25,9 @@ from cronstable.model.job import Job
 from cronstable.model.job_keys import JOB_KEYS
 from cronstable.model.runs import Params
 from cronstable.plugin.manager import Plugins
-from cronstable.plugin.share_reads import ShareReads
 from cronstable.process.user import UserSwitchError, read_own_variables, resolve_process_user
 from cronstable.system.import_record import ImportRecord
+from cronstable.system.share_reads import ShareReads
 from cronstable_builtin.remote.start_options import check_range, choose_occurrence
 from cronstable_builtin.remote.time_of_day import parse_moment
 

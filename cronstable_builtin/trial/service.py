@@ -12,7 +12,7 @@ import click
 
 from cronstable.cli.loading import warn
 from cronstable.cli.registry import DEFAULT_CONFIG
-from cronstable.plugin.text_files import read_leniently
+from cronstable.system.text_files import read_leniently
 
 _FILES: Final = ("/etc/default/cronstable", "/etc/default/cronstable-site")
 _PIECE: Final = r"""[ \t]*+(?:'([^']*)'?|"((?:\\.|[^"\\])*)"?|((?:[ \t]*+(?:\\.|[^\\ \t\r\n]))++))"""

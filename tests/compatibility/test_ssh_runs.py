@@ -84,7 +84,7 @@ async def test_a_cancel_ends_all_steps(site, order):
 
 @pytest.mark.parametrize("released", list_cases(*VERSIONS)[1:], indirect=True)
 async def test_the_start_and_the_end_of_a_long_output_are_read_as_by_the_release(site, monkeypatch):
-    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", float("inf"))
+    monkeypatch.setattr("cronstable.process.transfer_limit.MAX_LAG", float("inf"))
     old, new, _ = site
     handle = await old.runner("echo first; head -c 17000000 /dev/zero; echo last").start(old.request())
     await old.follow(old.runner(), handle, defaultdict(bytearray))  # The kept parts change until the run has ended.
@@ -97,7 +97,7 @@ async def test_the_start_and_the_end_of_a_long_output_are_read_as_by_the_release
 
 @pytest.mark.parametrize("released", ["2.6.0"], indirect=True)
 async def test_a_long_output_of_2_6_is_read_whole(site, monkeypatch):
-    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", float("inf"))
+    monkeypatch.setattr("cronstable.process.transfer_limit.MAX_LAG", float("inf"))
     old, new, _ = site
     handle = await old.runner("head -c 17000000 /dev/zero").start(old.request())
     end, output = await new.follow(new.runner(), handle, defaultdict(bytearray))

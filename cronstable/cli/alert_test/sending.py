@@ -21,7 +21,7 @@ from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import ClosesIncidents, HasReceivers, HasSendTimeout, Message, Notifier
 from cronstable.plugin.errors import NotDelivered, PluginError
 from cronstable.plugin.manager import load_factory
-from cronstable.plugin.secret import SecretSource
+from cronstable.system.secret import SecretSource
 
 T = TypeVar("T")
 

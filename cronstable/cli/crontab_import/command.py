@@ -24,7 +24,7 @@ from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.service_user import PACKAGED_USER, explain_refused_users, find_service_user
 from cronstable.config.validation.accounts import find_account
 from cronstable.model.printable import escape_line, format_names
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_stream, split_lines
+from cronstable.system.text_files import MAX_CONFIG_BYTES, read_stream, split_lines
 
 _NAMES_SHOWN: Final = 10
 _NOT_CARRIED_OVER: Final = (

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.cli.crontab_import.reasons import Doubt
-from cronstable.plugin.text_files import split_lines
+from cronstable.system.text_files import split_lines
 
 
 class Cron(Enum):

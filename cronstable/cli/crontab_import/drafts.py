@@ -18,7 +18,7 @@ from cronstable.config.files import Reader
 from cronstable.model.finding import Finding, Severity, format_key_path
 from cronstable.plugin.hints import FIRST_PARTY
 from cronstable.plugin.manager import load_plugins
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES
+from cronstable.system.text_files import MAX_CONFIG_BYTES
 
 MAX_COPIED_VARIABLES: Final = 1 << 20
 """Maximum bytes of the variables that the jobs of one crontab do not inherit. Each job has its own copy."""

@@ -23,7 +23,7 @@ from cronstable.cli.crontab_import.syntax import Kind, classify, translate
 from cronstable.config.crontabs.reader import CronLine, CrontabReader
 from cronstable.config.shell_work import describe_work
 from cronstable.model.job import Job
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
+from cronstable.system.text_files import MAX_CONFIG_BYTES, read_leniently
 
 _HEADING: Final = re.compile(r'\s*# From (?:([^\s"]+)|("(?:[^"\\]|\\["\\])*"))')
 """Matches the comment with which the printed form names the crontab of the jobs below it."""

@@ -24,7 +24,7 @@ from cronstable.config.zones import find_zone
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule
 from cronstable.model.finding import Severity
-from cronstable.plugin.text_files import has_bad_bytes
+from cronstable.system.text_files import has_bad_bytes
 
 MAX_JOBS: Final = 1000
 MAX_VARIABLES: Final = 200

@@ -26,9 +26,9 @@ from cronstable.config.own_host import find_own_host
 from cronstable.config.validation.accounts import find_account
 from cronstable.config.zones import LOCALTIME, find_zone, list_zone_files
 from cronstable.model.job import Job
-from cronstable.plugin.text_files import read_leniently
 from cronstable.process.clean_environment import STANDARD_PATH
 from cronstable.system.import_record import ImportRecord
+from cronstable.system.text_files import read_leniently
 
 MAX_CRONTAB_BYTES: Final = 1 << 20
 _PACKAGE_QUERIES: Final = (("dpkg-query", "--search"), ("rpm", "--query", "--file"), ("apk", "info", "--who-owns"))

@@ -23,7 +23,7 @@ from cronstable.config import Config
 from cronstable.model.finding import Severity
 from cronstable.model.job import Job
 from cronstable.model.printable import format_count, format_names
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES
+from cronstable.system.text_files import MAX_CONFIG_BYTES
 
 _NAMED_JOBS: Final = 20
 _CONFIG_OPTION: Final = click.option(

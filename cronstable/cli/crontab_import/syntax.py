@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from cronstable.cli.crontab_import.crons import Cron, Setup
 from cronstable.cli.crontab_import.reasons import Doubt, Reason
 from cronstable.config.pasted import name_character
-from cronstable.plugin.text_files import has_bad_bytes
 from cronstable.process.clean_environment import STANDARD_PATH
+from cronstable.system.text_files import has_bad_bytes
 
 _COMMENT: Final = re.compile(r"[ \t]*(?:#.*)?", re.DOTALL)
 _ASSIGNMENT: Final = re.compile(r"""\s*+("[^"]*"|'[^']*'|[^\s=]*+)\s*+=""")

@@ -26,7 +26,7 @@ from cronstable.config.zones import find_local_zone, find_unknown_tz, list_offse
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Job, Json
-from cronstable.plugin.share_reads import check_in_time
+from cronstable.system.share_reads import check_in_time
 
 _SWITCH_HINT: Final = f"add {LIKE_CRON}=1 at the end of the file"
 

@@ -23,8 +23,8 @@ from cronstable.config.shell_text import is_builtin, refers_to_variable, remove_
 from cronstable.config.validation.accounts import find_account
 from cronstable.cron.delay import delay_expression
 from cronstable.model.finding import Severity
-from cronstable.plugin.share_reads import check_in_time
-from cronstable.plugin.text_files import has_bad_bytes, split_lines
+from cronstable.system.share_reads import check_in_time
+from cronstable.system.text_files import has_bad_bytes, split_lines
 
 LIKE_CRON: Final = "CRONSTABLE_LIKE_CRON"
 """The variable that selects cron's time zone, working directory and ``RANDOM_DELAY`` for a whole crontab."""

@@ -18,7 +18,7 @@ from cronstable.model.finding import Finding, Problem, Severity
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.printable import format_names
-from cronstable.plugin.share_reads import check_in_time
+from cronstable.system.share_reads import check_in_time
 
 _NAMED: Final = 10
 

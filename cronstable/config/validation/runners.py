@@ -18,7 +18,7 @@ from cronstable.model.job import JobOptions, Json
 from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy
 from cronstable.plugin.descriptors import RunnerBackend
 from cronstable.plugin.errors import InvalidSettings
-from cronstable.plugin.text_files import read_leniently
+from cronstable.system.text_files import read_leniently
 
 PROCESS_KEYS: Final = ("shell", "user", "group", "workingDirectory", "priority", "env_file", "monitorResources")
 """The keys that need a local process. They are ignored if they come from ``defaults``."""

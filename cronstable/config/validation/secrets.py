@@ -11,7 +11,7 @@ from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.conversion import Rule
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Json
-from cronstable.plugin.text_files import read_text_file
+from cronstable.system.text_files import read_text_file
 
 SOURCES: Final = ("value", "fromFile", "fromEnvVar")
 """The keys that can supply a secret, in order of priority."""

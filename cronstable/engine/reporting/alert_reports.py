@@ -14,6 +14,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.reporting.alert_output import add_output
 from cronstable.engine.reporting.rules.alerts import Incident
 from cronstable.engine.scope import is_every_node
+from cronstable.judging import make_judge
 from cronstable.model.account import Series, judge_row
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import STUCK, Reason
@@ -25,7 +26,6 @@ from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
-from cronstable.plugin.judging import make_judge
 
 PARENT_TIMEOUT: Final[Seconds] = 10.0
 """How long after a child's skip its alert may wait for the rows of its ancestors."""

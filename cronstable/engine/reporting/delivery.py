@@ -30,6 +30,7 @@ from cronstable.engine.reporting.descriptions import describe_error, describe_me
 from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
 from cronstable.engine.reporting.rules.undelivered import FailedDeliveryLog, ReportRoute
 from cronstable.engine.reporting.sections import SectionParser, get_sections, identify_section
+from cronstable.messages.group_text import list_jobs
 from cronstable.model.clock import Seconds
 from cronstable.model.config_faults import RELOAD_EVENTS
 from cronstable.model.events import UndeliveredReport
@@ -48,10 +49,9 @@ from cronstable.plugin.contract.notifier import (
 )
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
-from cronstable.plugin.group_text import list_jobs
 from cronstable.plugin.manager import Provided
-from cronstable.plugin.secret import SecretSource
 from cronstable.system.resource_limits import is_out_of_files, is_resource_limit
+from cronstable.system.secret import SecretSource
 
 QUEUE_LIMIT: int = 1000
 """The most messages that wait per target before the oldest is dropped. One outage can fail hundreds of jobs."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
+from cronstable.messages.group_text import list_jobs
 from cronstable.model.printable import format_names
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Message, QuorumLoss, Report
 from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
-from cronstable.plugin.group_text import list_jobs
 from cronstable.system.resource_limits import is_resource_limit
 
 

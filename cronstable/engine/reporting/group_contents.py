@@ -9,12 +9,12 @@ from dataclasses import replace
 from typing import Final
 
 from cronstable.engine.reporting.group_window import is_new_failure
+from cronstable.messages.group_text import list_undone_descendants
+from cronstable.messages.report_text import find_own_node
 from cronstable.model.account import judge_row
 from cronstable.model.decision import STUCK
 from cronstable.model.repairs import Repair, advise_alone
 from cronstable.plugin.contract.notifier import AlertGroup, Report
-from cronstable.plugin.group_text import list_undone_descendants
-from cronstable.plugin.report_text import find_own_node
 
 MAX_SELECTION: Final = 900
 """The most characters of job names in a command. A chat may cut a longer message, and a URL holds only so many."""

@@ -22,6 +22,7 @@ from cronstable.engine.reporting.group_window import WaitingAlert, Window, is_ne
 from cronstable.engine.reporting.incidents import IncidentStore
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.state.rules.records import decode_run
+from cronstable.messages.report_text import find_error
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, Json, get_alert_policy
 from cronstable.model.output import choose_output
@@ -29,7 +30,6 @@ from cronstable.model.policies import AlertPolicy
 from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import Outcome
 from cronstable.plugin.contract.notifier import Report
-from cronstable.plugin.report_text import find_error
 from cronstable.system.wakeup import EventWakeup
 
 GATHER_TIME: Final[Seconds] = 2.0

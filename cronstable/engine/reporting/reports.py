@@ -21,6 +21,8 @@ from cronstable.engine.reporting.delivery import Chain, MakeNotifier, MessageDel
 from cronstable.engine.reporting.descriptions import name_event, name_page
 from cronstable.engine.reporting.rules.pages import OpenPages
 from cronstable.engine.reporting.sections import SectionParser, get_sections
+from cronstable.messages.group_text import list_jobs
+from cronstable.messages.report_text import is_silent
 from cronstable.model.config_faults import RELOAD_EVENTS
 from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
@@ -29,9 +31,7 @@ from cronstable.model.output import choose_output, discard_output
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Message, QuorumLoss, Report
 from cronstable.plugin.descriptors import NotifierBackend
-from cronstable.plugin.group_text import list_jobs
 from cronstable.plugin.manager import Provided
-from cronstable.plugin.report_text import is_silent
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

@@ -16,13 +16,13 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.printable import strip_controls
 from cronstable.model.redaction import Mask, find_secret_sources, is_secret_variable
-from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.notifier import Message, Report
 from cronstable.plugin.contract.system import Threads
-from cronstable.plugin.mounts import FILE_LANE
-from cronstable.plugin.text_files import read_leniently
 from cronstable.system.background_tasks import Work
+from cronstable.system.connection import redact_urls
+from cronstable.system.mounts import FILE_LANE
 from cronstable.system.shared_read import SharedRead
+from cronstable.system.text_files import read_leniently
 
 READ_TIMEOUT: Final[Seconds] = 5.0
 READ_INTERVAL: Final[Seconds] = 1.0

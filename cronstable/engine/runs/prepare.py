@@ -13,12 +13,12 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.run_date import compute_date, get_date
 from cronstable.plugin.contract.system import Threads
-from cronstable.plugin.mounts import FILE_LANE
-from cronstable.plugin.text_files import read_secret_file
 from cronstable.process.clean_environment import make_clean_environment
 from cronstable.process.os_text import to_os_variables
 from cronstable.process.spawn import SpawnFailed, SpawnSpec
 from cronstable.process.user import ProcessUser, UserSwitchError, read_own_variables, resolve_process_user
+from cronstable.system.mounts import FILE_LANE
+from cronstable.system.text_files import read_secret_file
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ import click
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.terminal import show_json
-from cronstable.plugin.report_text import CHAT_LINES
+from cronstable.messages.report_text import CHAT_LINES
 from cronstable_builtin.answers.audit import AuditJobJson, AuditJson, JobBeginningJson, ToRepairJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_object, to_rows
 from cronstable_builtin.remote.error_hints import fetch_suggestion

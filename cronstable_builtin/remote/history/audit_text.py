@@ -13,11 +13,11 @@ import click
 from msgspec import Struct
 
 from cronstable.cli.terminal import Moment, convert_times, format_iso_time, format_table_time, format_time, sanitize
+from cronstable.messages.report_text import CHAT_LINE_LENGTH
 from cronstable.model.account import DISMISSED
 from cronstable.model.printable import format_count
 from cronstable.model.repairs import CHECK_FIRST, FORCE_RISK
 from cronstable.model.state_words import State
-from cronstable.plugin.report_text import CHAT_LINE_LENGTH
 from cronstable_builtin.answers.audit import (
     AuditJson,
     AuditSeriesJson,

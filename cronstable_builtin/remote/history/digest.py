@@ -12,9 +12,9 @@ import click
 from msgspec import Struct
 
 from cronstable.cli.terminal import format_time, sanitize
+from cronstable.messages.group_text import identify_error
+from cronstable.messages.report_text import CHAT_LINE_LENGTH, CHAT_LINES
 from cronstable.model.printable import format_count
-from cronstable.plugin.group_text import identify_error
-from cronstable.plugin.report_text import CHAT_LINE_LENGTH, CHAT_LINES
 from cronstable_builtin.answers.audit import AuditSeriesJson, ToRepairJson
 from cronstable_builtin.remote.client import to_object, to_rows
 from cronstable_builtin.remote.history.audit_text import (

@@ -34,7 +34,7 @@ RECORD = RunRecord(RunKey("run", "backup", 1_800_000_000), Outcome.FAILURE, 1, 1
 @pytest.fixture(autouse=True)
 def allow_slow_transfers(monkeypatch):
     """A busy machine must not cut the output."""
-    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", float("inf"))
+    monkeypatch.setattr("cronstable.process.transfer_limit.MAX_LAG", float("inf"))
 
 
 def label(project, service):
@@ -182,7 +182,7 @@ async def test_a_slow_log_is_cut_but_keeps_its_last_lines_and_its_streams(node, 
     runner = node.runner(**NEW, command=f"busybox seq 50000; {first}; busybox seq 50000")
     handle = await runner.start(node.request())
     _, whole = await node.follow(runner, handle)
-    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", -1)
+    monkeypatch.setattr("cronstable.process.transfer_limit.MAX_LAG", -1)
     monkeypatch.setattr("cronstable_docker.logs.LAST_LINES_TIMEOUT", 60)
     end, output = await node.follow(runner, handle)
     assert (end, output.keys()) == (RunEnd(missing_output="the connection to the engine was too slow"), whole.keys())

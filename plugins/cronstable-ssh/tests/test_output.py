@@ -14,7 +14,7 @@ MIB = 1 << 20
 @pytest.fixture(autouse=True)
 def allow_slow_transfers(monkeypatch):
     """A busy machine must not cut the output."""
-    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", float("inf"))
+    monkeypatch.setattr("cronstable.process.transfer_limit.MAX_LAG", float("inf"))
 
 
 def count_to(last):
@@ -62,7 +62,7 @@ async def test_a_daemon_that_keeps_up_gets_more_than_the_host_keeps(node, db1):
 
 
 async def test_the_result_does_not_wait_for_a_slow_transfer(node, db1, monkeypatch):
-    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", -1)
+    monkeypatch.setattr("cronstable.process.transfer_limit.MAX_LAG", -1)
     end, output = await node.follow(*await run_unseen(node, db1, "seq 100000; echo oops >&2; exit 3"))
     assert (end, output["stderr"]) == (RunEnd(3, missing_output="the connection to db1 was too slow"), b"oops\n")
     assert_one_gap(output["stdout"], count_to(100_000))

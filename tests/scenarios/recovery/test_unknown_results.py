@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable.api import CancelRun, Outcome, RunEnd
-from cronstable.plugin.report_text import format_message
+from cronstable.messages.report_text import format_message
 from tests.daemons import REPORT, virtual
 from tests.scenarios.runners import RETRY, Runner, list_reports, make_job
 

@@ -13,7 +13,7 @@ from cronstable.builtin.memory_state import MemoryStateStore
 from cronstable.cli.state.copy import CopyResult, copy_all
 from cronstable.cli.state.copy_mark import add_mark
 from cronstable.cli.state.items import list_items
-from cronstable.plugin.report_text import format_short_message
+from cronstable.messages.report_text import format_short_message
 from tests.daemons import DUE, REPORT, virtual
 from tests.expiry import DictStore
 from tests.scenarios.audit.cluster import expect

@@ -11,11 +11,11 @@ from email.message import EmailMessage
 import anyio
 import pytest
 
+from cronstable.messages.variables import template_variables
 from cronstable.model.job import Json
 from cronstable.plugin.contract.notifier import LeaderChange, Message, Report
 from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
-from cronstable.plugin.variables import template_variables
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 from cronstable_builtin import mail as mail_reporter

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from cronstable.api import HttpResponse
+from cronstable.messages.variables import template_variables
 from cronstable.model.job import Json
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Report
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
-from cronstable.plugin.variables import template_variables
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 from cronstable_builtin import sentry

@@ -7,13 +7,13 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 import pytest
 from msgspec.structs import replace
 
+from cronstable.messages.variables import template_variables
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.output import OUTPUT_TAIL
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Report
 from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
-from cronstable.plugin.variables import template_variables
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 from cronstable_builtin.shell import build_environment, make, parse

@@ -14,7 +14,7 @@ from cronstable.config.document import parse
 from cronstable.config.envfile import EnvFileError, parse_env_file
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError
-from cronstable.plugin.text_files import read_stream
+from cronstable.system.text_files import read_stream
 from tests.unit.cli.crontab_yaml import format_lines
 
 ROUNDS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "1"))

@@ -9,7 +9,7 @@ import pytest
 from cronstable.config.document import Map, YamlDocument
 from cronstable.config.document import parse as parse_text
 from cronstable.config.limits import MAX_DEPTH
-from cronstable.plugin.text_files import read_stream
+from cronstable.system.text_files import read_stream
 
 
 def parse(file: str, data: bytes) -> YamlDocument:

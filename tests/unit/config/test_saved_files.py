@@ -4,7 +4,7 @@ import pytest
 
 from cronstable.config import format_findings
 from cronstable.config.envfile import parse_env_file, read_env_file
-from cronstable.plugin.text_files import read_text_file
+from cronstable.system.text_files import read_text_file
 
 JOB = "jobs:\n  - name: a\n    schedule: 0 3 * * *\n"
 FILES = {

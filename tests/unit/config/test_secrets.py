@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cronstable.config import format_findings
-from cronstable.plugin import text_files
+from cronstable.system import text_files
 
 _SECRET = "hunter2-do-not-print"
 

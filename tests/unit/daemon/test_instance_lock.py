@@ -156,7 +156,7 @@ async def test_containers_with_one_state_directory_exclude_each_other(tmp_path, 
             log=Mock(),
         )
 
-    monkeypatch.setattr("cronstable.plugin.mounts.MOUNT_TABLE", os.devnull)
+    monkeypatch.setattr("cronstable.system.mounts.MOUNT_TABLE", os.devnull)
     if exists:
         os.mkdir("state")
     first, *others = make_lock("a"), make_lock("b"), make_lock("a", "other")

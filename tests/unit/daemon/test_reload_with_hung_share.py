@@ -28,7 +28,7 @@ def share(tmp_path, monkeypatch):
             pass
         return result
 
-    monkeypatch.setattr("cronstable.plugin.share_reads.wait", wait_unless_hung)
+    monkeypatch.setattr("cronstable.system.share_reads.wait", wait_unless_hung)
     return share
 
 

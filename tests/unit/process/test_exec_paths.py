@@ -4,8 +4,8 @@ import struct
 
 import pytest
 
-from cronstable.plugin.mounts import Mounts
 from cronstable.process.exec_paths import ExecPaths
+from cronstable.system.mounts import Mounts
 from tests.shares import Share
 
 
@@ -51,5 +51,5 @@ def test_each_path_of_a_start_is_followed(tmp_path, monkeypatch, program, path, 
 @pytest.mark.parametrize("mount", ["ext4 /dev/sda1", "ext4 /dev/rbd0", "fuse.sshfs a:", "autofs x", "overlay none"])
 def test_only_a_local_disk_is_no_share(tmp_path, monkeypatch, mount):
     (tmp_path / "table").write_text(f"2 1 0:50 / /data rw - {mount} rw\n")
-    monkeypatch.setattr("cronstable.plugin.mounts.MOUNT_TABLE", str(tmp_path / "table"))
+    monkeypatch.setattr("cronstable.system.mounts.MOUNT_TABLE", str(tmp_path / "table"))
     assert (Mounts().find_share("/data/x") is None) == ("sda" in mount)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.plugin.network import ProxyFault
+from cronstable.system.network import ProxyFault
 from cronstable.system.proxies import fall_back_on_http_proxy, find_proxy
 
 

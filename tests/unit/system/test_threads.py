@@ -11,8 +11,8 @@ from functools import partial
 import anyio
 import pytest
 
-from cronstable.plugin.mounts import FILE_LANE
 from cronstable.system import threads as threads_module
+from cronstable.system.mounts import FILE_LANE
 from cronstable.system.threads import IDLE_EXIT, PROMPT_REPLACEMENTS, WORKERS_PER_LANE, ThreadLanes
 from cronstable.testing.clock import until
 

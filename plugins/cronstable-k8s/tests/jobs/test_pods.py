@@ -93,7 +93,7 @@ async def test_a_rotated_log_is_whole_for_its_follower_and_a_later_one_names_the
 async def test_a_slow_log_is_cut_but_keeps_its_last_lines_and_the_result(world, monkeypatch, lines, cause):
     first = await world.start(command=f"seq {lines}; exit 3")
     await world.wait_for_end(first)
-    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", -1)
+    monkeypatch.setattr("cronstable.process.transfer_limit.MAX_LAG", -1)
     run = world.follow(first.handle)
     assert await world.wait_for_end(run) == RunEnd(3, missing_output=cause)
     whole, (head, mark, tail) = first.output["stdout"], run.output["stdout"].partition(b"[... lines were cut ...]\n")

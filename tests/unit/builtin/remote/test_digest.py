@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.plugin.report_text import CHAT_LINE_LENGTH, CHAT_LINES
+from cronstable.messages.report_text import CHAT_LINE_LENGTH, CHAT_LINES
 from cronstable_builtin.remote.history.audit_text import Reach
 from cronstable_builtin.remote.history.digest import format_digest
 from cronstable_builtin.remote.selection import Selection

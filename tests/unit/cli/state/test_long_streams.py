@@ -12,7 +12,7 @@ from cronstable.cli.state import json_line
 from cronstable.cli.state.commands import state_command
 from cronstable.configured_store import ConfiguredStore
 from cronstable.engine.state.rules.records import encode
-from cronstable.plugin import text_files
+from cronstable.system import text_files
 from tests.state_items import read_backup, write_backup
 
 MIB = 2**20

@@ -12,8 +12,8 @@ from cronstable.api import Alert, NotifierBackend, Outcome, Report, RunKey, RunR
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.engine.reporting.group_contents import format_repair, make_group
 from cronstable.engine.reporting.group_window import takes_groups
+from cronstable.messages.group_text import INCIDENTAL
 from cronstable.model.runs import INTERRUPTED
-from cronstable.plugin.group_text import INCIDENTAL
 from tests.daemons import DUE, get_plugins, make_job
 
 URL = {"url": {"value": "https://chat.invalid/"}}

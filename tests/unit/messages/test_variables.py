@@ -11,12 +11,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.cron.expression import Schedule
+from cronstable.messages.variables import template_variables
 from cronstable.model.hooks import Alert, JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.output import DISCARDED, OUTPUT_TAIL, truncate_output
 from cronstable.model.runs import INTERRUPTED, Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss, Report
-from cronstable.plugin.variables import template_variables
 
 WALL = 1_767_225_600.0
 

@@ -8,7 +8,7 @@ import pytest
 
 from cronstable.model.job import Json
 from cronstable.plugin.errors import InvalidSettings
-from cronstable.plugin.secret import READ_TIMEOUT, SecretSource
+from cronstable.system.secret import READ_TIMEOUT, SecretSource
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 

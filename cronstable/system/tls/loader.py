@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.errors import PluginError
-from cronstable.plugin.mounts import FILE_LANE
-from cronstable.plugin.reloading import Reloading
-from cronstable.plugin.tls_files import TlsFiles
-from cronstable.plugin.trust import load_ca_file, load_system_cas
+from cronstable.system.mounts import FILE_LANE
+from cronstable.system.reloading import Reloading
+from cronstable.system.tls.settings import TlsFiles
+from cronstable.system.tls.trust import load_ca_file, load_system_cas
 
 if TYPE_CHECKING:
     from cronstable.plugin.contract.host import Host

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from cronstable.messages.retry_after import parse_retry_after
 from cronstable.plugin.contract.system import HttpResponse
 from cronstable.plugin.errors import NotDelivered
-from cronstable.plugin.retry_after import parse_retry_after
 
 _RETRYABLE_STATUSES: Final = frozenset({408, 425, 429})
 """HTTP statuses that are retried, in addition to 5xx."""

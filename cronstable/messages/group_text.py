@@ -11,17 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.model.account import is_dropped
-from cronstable.model.decision import STUCK
-from cronstable.model.error_line import find_error_line
-from cronstable.model.output import explain_missing_output, split_lines
-from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
-from cronstable.model.repairs import RepairEntry
-from cronstable.model.rows import is_edit_row
-from cronstable.model.runs import Outcome, RowKind, RunRecord
-from cronstable.model.state_words import State, name_record
-from cronstable.plugin.contract.notifier import SAMPLE_NAME, AlertGroup, Report
-from cronstable.plugin.report_text import (
+from cronstable.messages.report_text import (
     CHAT_LINE_LENGTH,
     NAMED_JOBS,
     count_streaks,
@@ -32,6 +22,16 @@ from cronstable.plugin.report_text import (
     list_keys_to_change,
     name_key_to_change,
 )
+from cronstable.model.account import is_dropped
+from cronstable.model.decision import STUCK
+from cronstable.model.error_line import find_error_line
+from cronstable.model.output import explain_missing_output, split_lines
+from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
+from cronstable.model.repairs import RepairEntry
+from cronstable.model.rows import is_edit_row
+from cronstable.model.runs import Outcome, RowKind, RunRecord
+from cronstable.model.state_words import State, name_record
+from cronstable.plugin.contract.notifier import SAMPLE_NAME, AlertGroup, Report
 
 CHAT_LENGTH: Final = 1_700
 """Discord takes 2,000 characters, with the subject."""

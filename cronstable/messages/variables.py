@@ -8,6 +8,8 @@ from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Final
 
+from cronstable.messages.group_text import CHAT_LENGTH, MAIL_LENGTH, format_group, format_group_subject, list_jobs
+from cronstable.messages.report_text import describe_missed, format_message, format_short_message, format_subject
 from cronstable.model.config_faults import ALSO_IN_CRON, NOT_STARTED, PARTLY_USABLE
 from cronstable.model.decision import UNSTORED
 from cronstable.model.job import Json
@@ -22,8 +24,6 @@ from cronstable.plugin.contract.notifier import (
     QuorumLoss,
     Report,
 )
-from cronstable.plugin.group_text import CHAT_LENGTH, MAIL_LENGTH, format_group, format_group_subject, list_jobs
-from cronstable.plugin.report_text import describe_missed, format_message, format_short_message, format_subject
 
 _EMPTY_ENVIRONMENT: Final[Mapping[str, str]] = MappingProxyType({})
 _HEALTH_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {

@@ -11,7 +11,7 @@ import stat
 from contextlib import suppress
 from typing import BinaryIO, Final
 
-from cronstable.plugin.share_reads import read_in_time
+from cronstable.system.share_reads import read_in_time
 
 MAX_CONFIG_BYTES: Final = 64 << 20
 """Maximum bytes of one YAML file or crontab. Ten thousand realistic jobs take a few MiB."""

@@ -11,8 +11,8 @@ from cronstable.model.clock import Seconds
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin.errors import InvalidSettings
-from cronstable.plugin.mounts import FILE_LANE
-from cronstable.plugin.text_files import read_secret_file
+from cronstable.system.mounts import FILE_LANE
+from cronstable.system.text_files import read_secret_file
 
 if TYPE_CHECKING:
     from cronstable.plugin.contract.host import Host

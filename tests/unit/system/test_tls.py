@@ -11,8 +11,8 @@ import pytest
 import trustme
 
 from cronstable.api import PluginError, TlsFiles
-from cronstable.plugin.reloading import READ_TIMEOUT
-from cronstable.plugin.tls import FILE_POLL_INTERVAL, LANE, TlsLoader
+from cronstable.system.reloading import READ_TIMEOUT
+from cronstable.system.tls.loader import FILE_POLL_INTERVAL, LANE, TlsLoader
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost
 

@@ -16,7 +16,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 from msgspec import Struct, field
 
 from cronstable.model.clock import Seconds
-from cronstable.plugin.mounts import Mounts
+from cronstable.system.mounts import Mounts
 
 T = TypeVar("T")
 

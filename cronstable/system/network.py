@@ -8,7 +8,7 @@ import ssl
 from typing import Protocol, runtime_checkable
 
 from cronstable.plugin.contract.system import Http
-from cronstable.plugin.trust import UNKNOWN_ISSUER
+from cronstable.system.tls.trust import UNKNOWN_ISSUER
 
 
 class ProxyFault(OSError):
