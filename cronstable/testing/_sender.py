@@ -20,7 +20,7 @@ import yaml
 from cronstable.api import HasReceivers, HasSendTimeout, HttpResponse, Job, Json, Message, Notifier, NotifierBackend
 from cronstable.config import format_findings
 from cronstable.config.report_sections import parse_notifier_settings
-from cronstable.engine.reporting.delivery import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
+from cronstable.messages.notifier_calls import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
 from cronstable.offline_host import OfflineHost
 from cronstable.plugin.manager import Plugins, load_factory
 from cronstable.system.clock import SystemClock

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout
 import anyio
 
 from cronstable.api import ClosesIncidents, HasReceivers, Message, NotDelivered, Report, template_variables
-from cronstable.engine.reporting.descriptions import describe_error
+from cronstable.messages.notifier_calls import describe_error
 from cronstable.model.redaction import find_secret_sources
 from cronstable.testing._messages import EVALUATED, list_events, list_hostile, make_failure
 from cronstable.testing._receiver import SECRET, Mode, Receiver, has_secret, serve_http

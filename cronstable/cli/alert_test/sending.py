@@ -13,10 +13,9 @@ from msgspec.structs import replace
 from cronstable.cli.alert_test.destinations import Destination, SampleBuilder
 from cronstable.config.report_sections import ADDRESS_KEYS
 from cronstable.engine.reporting.audiences import Audience
-from cronstable.engine.reporting.delivery import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
-from cronstable.engine.reporting.descriptions import describe_error
 from cronstable.engine.reporting.group_window import takes_groups
 from cronstable.engine.runs.masking import SecretReader
+from cronstable.messages.notifier_calls import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN, describe_error
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import ClosesIncidents, HasReceivers, HasSendTimeout, Message, Notifier
 from cronstable.plugin.errors import NotDelivered, PluginError

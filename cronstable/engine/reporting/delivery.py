@@ -26,11 +26,12 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.config.report_sections import ADDRESS_KEYS
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.audiences import Audience
-from cronstable.engine.reporting.descriptions import describe_error, describe_message, name_event
+from cronstable.engine.reporting.descriptions import describe_message, name_event
 from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
 from cronstable.engine.reporting.rules.undelivered import FailedDeliveryLog, ReportRoute
 from cronstable.engine.reporting.sections import SectionParser, get_sections, identify_section
 from cronstable.messages.group_text import list_jobs
+from cronstable.messages.notifier_calls import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN, describe_error
 from cronstable.model.clock import Seconds
 from cronstable.model.config_faults import RELOAD_EVENTS
 from cronstable.model.events import UndeliveredReport
@@ -55,11 +56,6 @@ from cronstable.system.secret import SecretSource
 
 QUEUE_LIMIT: int = 1000
 """The most messages that wait per target before the oldest is dropped. One outage can fail hundreds of jobs."""
-SEND_TIMEOUT: Seconds = 60.0
-"""The timeout of one send, for a notifier that declares no timeout of its own."""
-TIMEOUT_MARGIN: Seconds = 5.0
-"""The margin that is added to a notifier's own timeout."""
-CREATE_TIMEOUT: Seconds = 30.0
 ATTEMPTS: int = 3
 RETRY_DELAY: Seconds = 1.0
 """The delay before the second try. The delay before the third is four times as long."""

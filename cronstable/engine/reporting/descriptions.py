@@ -1,4 +1,4 @@
-"""Names messages, their pages in the dashboard, and the errors of notifiers."""
+"""Names messages and their pages in the dashboard."""
 
 from __future__ import annotations
 
@@ -7,8 +7,6 @@ from urllib.parse import quote
 from cronstable.messages.group_text import list_jobs
 from cronstable.model.printable import format_names
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Message, QuorumLoss, Report
-from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
-from cronstable.system.resource_limits import is_resource_limit
 
 
 def name_event(message: Message) -> str:
@@ -42,10 +40,3 @@ def name_page(report: Report) -> str:
     if report.event == "onLate" or not (key.run_id or key.scheduled_at):
         return f"{job}/history"
     return f"{job}/log/{quote(key.run_id, safe='')}" if key.run_id else f"{job}/why/{key.scheduled_at}"
-
-
-def describe_error(error: Exception) -> str:
-    """Describe an error for the log. The text of an unexpected error is omitted, because it may contain a secret."""
-    is_known = isinstance(error, NotDelivered | InvalidSettings | FactoryError | OSError)
-    text = (str(error) or type(error).__name__) if is_known else f"{type(error).__name__} in the notifier"
-    return f"{text} (at a limit of processes, open files or memory)" if is_resource_limit(error) else text

@@ -22,13 +22,13 @@ from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.delivery import (
     ATTEMPTS,
     QUEUE_LIMIT,
-    SEND_TIMEOUT,
     SHUTDOWN_GRACE,
     NotifierCounts,
 )
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules import resending as backlog
 from cronstable.engine.reporting.sections import SectionParser
+from cronstable.messages.notifier_calls import SEND_TIMEOUT
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.finding import Problem
 from cronstable.model.hooks import Alert
