@@ -50,6 +50,9 @@ def start_process(
         except OSError as error:
             if error.errno not in _UNSUPPORTED:
                 raise
+    # The exec closes the daemon's descriptors, as after `posix_spawn`. Without `close_range`, Popen would look each one
+    # up in /proc first. The hundred sockets of `InstanceLock` then make a start take 50 % longer.
+    must_close = bool(keep) or not _CAN_SPAWN
     with _reset_signals_on_exec():
         popen = subprocess.Popen(
             argv,
@@ -58,6 +61,7 @@ def start_process(
             stderr=stderr,
             env=env,
             cwd=cwd,
+            close_fds=must_close,
             pass_fds=keep,
             start_new_session=True,
         )

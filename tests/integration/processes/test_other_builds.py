@@ -69,6 +69,22 @@ async def test_a_command_runs_in_its_own_session(missing, daemon, log, tmp_path)
     assert "ERROR" not in log.read_text()
 
 
+async def test_a_command_gets_no_lock_of_the_daemon_although_popen_closes_none(daemon, log, tmp_path):
+    """Closing the locks one by one would slow down each start on a Python without ``close_range``."""
+    watch = """
+class Popen(subprocess.Popen):
+    def __init__(self, argv, close_fds=True, **keys):
+        print(f"{argv[0]}: close_fds is {close_fds}", flush=True)
+        super().__init__(argv, close_fds=close_fds, **keys)
+subprocess.Popen = Popen
+"""
+    job = {"command": ["ls", "-m", "/proc/self/fd"]}
+    with daemon(LACKS["setsid and pidfd"] + watch, job, state={"path": str(tmp_path / "state")}):
+        await wait_for(log, "job job: success")
+    assert "0, 1, 2, 3" in log.read_text().splitlines()  # 3 is the directory that ls reads.
+    assert "\nls: close_fds is False\n" in log.read_text()
+
+
 async def test_pid_1_without_proc_runs_commands_and_reaps_orphans(daemon, log):
     hide_proc = 'mount -t tmpfs none /proc && exec "$@"'
     wrapper = ["unshare", "--mount", "--pid", "--kill-child", "sh", "-c", hide_proc, "sh"]
