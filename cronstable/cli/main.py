@@ -189,8 +189,8 @@ def _run_options(options: argparse.Namespace) -> int:
 def _validate(path: str, form: str, *, print_id: bool, offline: bool) -> int:
     """Run ``--validate-config`` or ``--job-set-id``. Only a plugin in use may import asyncio, click or rich."""
     from cronstable.cli.loading import load_once, print_findings
-    from cronstable.config.model import SKIPPED
     from cronstable.config.plugin_uses import import_used
+    from cronstable.model.finding import ProblemKind
     from cronstable.model.printable import format_count
 
     # Skip the interpreter's final collections. They would only free memory just before the process ends.
@@ -206,7 +206,7 @@ def _validate(path: str, form: str, *, print_id: bool, offline: bool) -> int:
     if print_id:
         print(result.config.job_set_id)
     elif form == "text":
-        skipped = sum(finding.message.startswith(SKIPPED) for finding in result.findings)
+        skipped = sum(finding.kind is ProblemKind.SKIPPED_CHECK for finding in result.findings)
         rest = f", {format_count(skipped, 'check')} skipped" if skipped else ""
         print(f"{path}: valid, {format_count(len(result.config.jobs), 'job')}{rest}")
     return OK

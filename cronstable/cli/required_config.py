@@ -28,10 +28,10 @@ def require_config(path: str, *, offline: bool = False) -> Config:
 def require_valid(path: str, result: LoadResult) -> Config:
     """Return the configuration that was loaded from ``path``, or fail the command with its findings."""
     from cronstable.config import format_findings
-    from cronstable.config.model import SKIPPED
+    from cronstable.model.finding import ProblemKind
 
     if result.config is None:
-        findings = [each for each in result.findings if not each.message.startswith(SKIPPED)]
+        findings = [each for each in result.findings if each.kind is not ProblemKind.SKIPPED_CHECK]
         raise click.ClickException(f"{path} cannot be used:\n{format_findings(findings, 'text')}")
     return result.config
 

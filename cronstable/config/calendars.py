@@ -12,14 +12,15 @@ from msgspec import Struct, field
 from cronstable.config.document import YamlDocument
 from cronstable.config.interpolate import resolve_path
 from cronstable.config.limits import MAX_EXCLUSIONS
-from cronstable.config.model import Findings, prefix_paths
+from cronstable.config.model import Findings
 from cronstable.config.plugin_failures import describe_plugin_failure
+from cronstable.config.problems import classify, prefix_paths
 from cronstable.config.validation.messages import find_close_match, quote
 from cronstable.cron.clock_changes import find_reached_wall, to_instant
 from cronstable.cron.exclusions import UNREAD_HORIZON, NamedCalendar
 from cronstable.cron.expression import Schedule
 from cronstable.cron.lengths import DAY
-from cronstable.model.finding import KeyPath, Problem, Severity
+from cronstable.model.finding import KeyPath, Problem, ProblemKind, Severity
 from cronstable.model.job import Json
 from cronstable.model.printable import is_printable
 from cronstable.plugin.calendar_source import CalendarDates
@@ -27,7 +28,6 @@ from cronstable.plugin.discovery import format_error
 from cronstable.plugin.errors import FactoryError, InvalidSettings, PluginError
 from cronstable.plugin.hints import CALENDAR_SOURCE
 from cronstable.plugin.manager import Plugins, load_factory
-from cronstable.system.share_reads import NO_ANSWER
 from cronstable.system.text_files import read_leniently
 
 SECTION: Final = "calendars"
@@ -124,7 +124,7 @@ class Calendars(Struct):
             problems = [replace(problem, severity=Severity.ADVISORY) for problem in dates.advisories]
         except InvalidSettings as error:
             problems = list(error.problems)
-            if problems and all(problem.message.endswith(NO_ANSWER) for problem in problems):
+            if problems and all(classify(problem).kind is ProblemKind.NO_ANSWER for problem in problems):
                 calendar = NamedCalendar(context.name, (), UNREAD_HORIZON)
                 hint = "the jobs with this calendar do not run until it is read; the daemon tries once a minute"
                 problems = [replace(problem, severity=Severity.ADVISORY, hint=hint) for problem in problems]

@@ -14,6 +14,7 @@ from msgspec import Struct, field
 from cronstable.config.crontabs.reader import has_crontab_entry, looks_like_crontab
 from cronstable.config.document import Map, YamlDocument, parse
 from cronstable.config.model import Findings
+from cronstable.config.problems import classify_read_error
 from cronstable.model.finding import Finding, Severity
 from cronstable.system.share_reads import check_in_time
 from cronstable.system.text_files import MAX_CONFIG_BYTES, read_leniently, read_without_timeout, split_lines
@@ -117,7 +118,8 @@ class Reader(Struct):
         self._sources.clear()
 
     def _report_unreadable(self, path: str, error: OSError) -> None:
-        self.findings.add(Finding(path, 0, 0, (), f"cannot be read: {error.strerror}"))
+        message = f"cannot be read: {error.strerror}"
+        self.findings.add(Finding(path, 0, 0, (), message, kind=classify_read_error(error)))
 
 
 def make_stamp(info: os.stat_result) -> tuple[int, ...]:

@@ -15,11 +15,11 @@ from typing import Final
 from msgspec import Struct, field
 
 from cronstable.config.document import Map, Seq
-from cronstable.config.model import MachineProblem
+from cronstable.config.problems import MachineProblem
 from cronstable.config.validation.conversion import PATH_KEYS, Rule
 from cronstable.config.validation.shell_forms import check_shell_forms
 from cronstable.model.expanded_text import ExpandedText
-from cronstable.model.finding import KeyPath, Problem
+from cronstable.model.finding import KeyPath, Problem, ProblemKind
 from cronstable.model.job import Json
 from cronstable.system.share_reads import check_in_time
 
@@ -101,7 +101,9 @@ class Interpolator(Struct):
     def _report_unset(self, name: str, path: KeyPath) -> None:
         hint = f"set it, or write ${{{name}:-default}}"
         subject = f"the variable {name}"
-        self.problems.append(MachineProblem(path, f"{subject} is not set", hint=hint, subject=subject))
+        message = f"{subject} is not set"
+        kind = ProblemKind.UNSET_VARIABLE
+        self.problems.append(MachineProblem(path, message, hint=hint, kind=kind, variable=name, subject=subject))
 
     def is_verbatim(self, path: KeyPath) -> bool:
         """Return True for a value in ``logging``, or below a key that its runner keeps unexpanded."""

@@ -14,14 +14,14 @@ from msgspec import Struct, field
 
 from cronstable.config.envfile import EnvFileError, parse_env_file
 from cronstable.config.merge import Layer, deep_merge
-from cronstable.config.model import LookupProblem
+from cronstable.config.problems import HostProblem, LookupProblem, classify_read_error
 from cronstable.config.report_sections import check_observer, check_reporters
 from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.accounts import check_accounts
 from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.secrets import check_secret_file
 from cronstable.config.zones import find_local_zone, find_zone
-from cronstable.model.finding import Problem, Severity
+from cronstable.model.finding import Problem, ProblemKind, Severity
 from cronstable.model.job import JobOptions, Json, get_alert_policy
 from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS
 from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, FailsWhen, OnMissed
@@ -273,10 +273,11 @@ class OptionsBuilder(Struct):
         try:
             self.env_names[path] = frozenset(parse_env_file(read_leniently(path), remarks.append))
         except EnvFileError as error:
-            return [Problem(("env_file",), f"env_file {path}, {error}")]
+            return [HostProblem(("env_file",), f"env_file {path}, {error}", kind=ProblemKind.MALFORMED_ENV_FILE)]
         except OSError as error:
             message = f"env_file {path} cannot be read: {error.strerror}"
-            return [LookupProblem(("env_file",), message, hint=hint_at_home(path), subject=f"the env_file {path}")]
+            kind, subject = classify_read_error(error), f"the env_file {path}"
+            return [LookupProblem(("env_file",), message, hint=hint_at_home(path), kind=kind, subject=subject)]
         return [Problem(("env_file",), f"env_file {path}, {remark}", Severity.ADVISORY) for remark in remarks]
 
 

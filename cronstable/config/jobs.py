@@ -15,9 +15,10 @@ from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.leader_jobs import excuse_on_follower, follows_leader, is_unrunnable
 from cronstable.config.merge import Layer, deep_merge, locate, locate_variable
-from cronstable.config.model import Findings, MachineProblem, excuse_disabled
+from cronstable.config.model import Findings
 from cronstable.config.own_host import follow_hostname
 from cronstable.config.pasted import name_character
+from cronstable.config.problems import MachineProblem, excuse_disabled
 from cronstable.config.schema import ComposedSchema
 from cronstable.config.validation.conversion import UNWRITTEN
 from cronstable.config.validation.validate import Validation

@@ -13,8 +13,7 @@ from cronstable.config.file_parts import TopKeys, remove_jobs
 from cronstable.config.files import Reader, Source, is_crontab
 from cronstable.config.model import Config, LoadResult
 from cronstable.config.schema import compose
-from cronstable.config.validation.messages import UNKNOWN_KEY
-from cronstable.model.finding import Finding, Severity
+from cronstable.model.finding import Finding, ProblemKind, Severity
 from cronstable.model.printable import format_count
 from cronstable.plugin.manager import Plugins
 
@@ -45,7 +44,7 @@ class _Plan(Struct):
 
     def note(self, errors: Sequence[Finding], effect: str) -> None:
         """Record one of the errors that have this effect. A misspelled key explains why another one is missing."""
-        shown = next((error for error in errors if error.message.startswith(UNKNOWN_KEY)), errors[0])
+        shown = next((error for error in errors if error.kind is ProblemKind.UNKNOWN_KEY), errors[0])
         if more := len(errors) - 1:
             effect = f"and {format_count(more, 'more error')}; {effect}"
         self.faults.append(replace(shown, message=f"{shown.message} ({effect})"))
@@ -159,7 +158,7 @@ def _skip_jobs(plan: _Plan, path: str, errors: Sequence[Finding], *, is_first_ro
     skipped = plan.skipped_jobs.get(path, set())
     by_job: dict[int, list[Finding]] = {}
     for error in errors:
-        is_unset = error.message.startswith("the variable ") and error.message.endswith(" is not set")
+        is_unset = error.kind is ProblemKind.UNSET_VARIABLE
         match error.path:
             case ("jobs", int(i), *_) if i not in skipped and (is_unset or not is_first_round):
                 by_job.setdefault(i, []).append(error)

@@ -6,7 +6,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
-from cronstable.config.model import ClusterConfig, Findings, MachineProblem
+from cronstable.config.model import ClusterConfig, Findings
+from cronstable.config.problems import MachineProblem
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.policies import ClusterPolicy

@@ -24,15 +24,10 @@ from cronstable.config.jobs import JobCollector, MergedJobs
 from cronstable.config.leader_jobs import check_fixed_leader, list_account_files
 from cronstable.config.limits import MAX_DEFAULTS, MAX_INCLUDE_DEPTH, MAX_JOBS, TOO_MANY_JOBS
 from cronstable.config.merge import Layer, deep_merge
-from cronstable.config.model import (
-    Config,
-    Findings,
-    LoadAborted,
-    LoadResult,
-    excuse_disabled,
-)
+from cronstable.config.model import Config, Findings, LoadAborted, LoadResult
 from cronstable.config.own_host import find_own_host
 from cronstable.config.plugin_uses import list_uses
+from cronstable.config.problems import excuse_disabled
 from cronstable.config.schema import compose
 from cronstable.config.sections import SectionLoader, report_in_file
 from cronstable.config.typed_variables import TypedVariables
@@ -327,7 +322,7 @@ class _Loader(Struct):
             self._report(source, invalid)
             raise LoadAborted
         unset = self._interpolate(source, root, checked, typed.interpolator)
-        defaults = self._load_defaults(source, root, checked, parents)
+        defaults = self._load_defaults(source, root, checked, parents, unset)
         self.findings.add_file(source.path)
         self._files.append(_CheckedFile(source, root, checked, selections, defaults, invalid, unset))
         has_jobs = root.get("jobs") or "jobs" in source.removed_keys
@@ -339,6 +334,10 @@ class _Loader(Struct):
         self.job_set.shared = self._find_shared_defaults()
         clusters = (file.root.get("cluster") for file in self._files if isinstance(file, _CheckedFile))
         self.job_set.never_leads = any(read_never_lead(each, self.plugins.overridden) for each in clusters)
+        # A job can inherit an unset variable from a later file, and must get no error about that value.
+        for file in self._files:
+            if isinstance(file, _CheckedFile):
+                self._report_checks(file)
         for file in self._files:
             if isinstance(file, _CheckedFile):
                 self._load_yaml(file)
@@ -362,12 +361,15 @@ class _Loader(Struct):
         self._count_jobs(source, len(jobs))
         self.job_set.add_jobs(jobs)
 
+    def _report_checks(self, file: _CheckedFile) -> None:
+        """Report what the schema has found in a file, and its unset variables."""
+        defaults = file.defaults.put_over(self.job_set.shared)
+        unset = (problem for problem in file.unset if not _is_in_jobs(problem, file.source.skipped_jobs))
+        self._report(file.source, [_excuse_if_disabled(each, file.root, defaults) for each in (*file.invalid, *unset)])
+
     def _load_yaml(self, file: _CheckedFile) -> None:
         source, root, checked = file.source, file.root, file.checked
         defaults = file.defaults.put_over(self.job_set.shared)
-        invalid = [_excuse_if_disabled(problem, root, defaults) for problem in file.invalid]
-        unset = (problem for problem in file.unset if not _is_in_jobs(problem, source.skipped_jobs))
-        self._report(source, [*invalid, *(_excuse_if_disabled(problem, root, defaults) for problem in unset)])
         for i, job in enumerate(_list_jobs(root) if source.skipped_jobs else ()):
             if i in source.skipped_jobs and isinstance(job, Map):
                 checked.invalid_keys[i] = set(job)  # A job without usable keys is neither added nor checked.
@@ -378,6 +380,7 @@ class _Loader(Struct):
         if self.top.has_calendars and isinstance(section := root.get(CALENDARS), dict):
             unusable = [*checked.invalid_paths, *(problem.path for problem in file.unset)]
             self.calendars.add_file(source.document, section, unusable)
+        invalid = (_excuse_if_disabled(problem, root, defaults) for problem in file.invalid)
         if all(problem.severity is Severity.ADVISORY for problem in invalid):
             self._run_plugin_checks(source, root, defaults, checked)
 
@@ -439,13 +442,15 @@ class _Loader(Struct):
                     job["schedule"] = _UNKNOWN_SCHEDULE
         return interpolator.problems
 
-    def _load_defaults(self, source: Source, root: Map, checked: Validation, parents: tuple[str, ...]) -> FileDefaults:
+    def _load_defaults(
+        self, source: Source, root: Map, checked: Validation, parents: tuple[str, ...], unset: Sequence[Problem]
+    ) -> FileDefaults:
         """Load the included files and merge this file's defaults over theirs."""
         merged: Mapping[str, Json] = {}
         layers: tuple[Layer, ...] = ()
         chain = (*parents, os.path.realpath(source.path))
         for i, path in list_includes(root):
-            if ("include", i) in self.top.unset[source.path]:
+            if any(problem.path == ("include", i) for problem in unset):
                 continue
             target = os.path.join(os.path.dirname(source.path), path)
             inherited = self._include(source, i, target, chain)

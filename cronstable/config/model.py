@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Set
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from typing import Any, Final
 
@@ -12,10 +12,11 @@ from msgspec import Struct, field, structs
 
 from cronstable.config.format import format_findings
 from cronstable.config.limits import MAX_FINDINGS
+from cronstable.config.problems import HostProblem, LookupProblem, MachineProblem, classify, note_skipped_check
 from cronstable.cron.exclusions import UNREAD_HORIZON, NamedCalendar
 from cronstable.model.clock import Seconds
 from cronstable.model.config_faults import PARTLY_USABLE
-from cronstable.model.finding import Finding, KeyPath, Problem, Severity
+from cronstable.model.finding import Finding, KeyPath, Problem, ProblemKind, Severity
 from cronstable.model.job import SECRET_SOURCES, Job, Json
 from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.model.printable import format_count
@@ -24,10 +25,7 @@ from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBa
 from cronstable.plugin.manager import Provided
 from cronstable.system.share_reads import NO_ANSWER, ShareReads
 
-SKIPPED: Final = "skipped "
-"""The beginning of each note about a check that offline validation leaves out."""
-DISABLED: Final = " (the job is disabled)"
-"""The end of each error that is only an advisory for this reason."""
+_DISABLED: Final = " (the job is disabled)"
 _TOLERATED: Final = " (the runs or messages that need it fail)"
 _READ_AGAIN: Final = frozenset({"jobs", "defaults", "sharedDefaults", "notify", "heartbeat"})
 """The sections whose files are read for each run or message, so the daemon can start without them."""
@@ -145,11 +143,16 @@ class Config(Struct, frozen=True, dict=True):
         """True if ``--keep-going`` has passed over an ``env_file``. Its variables' names are part of the job-set ID."""
         return any(fault.path[-1:] == ("env_file",) for fault in self.faults)
 
+    @property
+    def is_partly_usable(self) -> bool:
+        """True if some jobs are left out or will fail, and the others run as the files say."""
+        # An edit that does not apply is an ordinary failed reload, which may keep the next daemon from starting.
+        return bool(self.faults) and not self.lacks_edits
+
     def explain_faults(self) -> str | None:
         """Say which parts of the configuration cannot be used, or return None."""
         lines = filter(None, (format_findings(self.faults), self.explain_unread_calendars()))
-        # An edit that does not apply is an ordinary failed reload, which may keep the next daemon from starting.
-        beginning = PARTLY_USABLE if self.faults and not self.lacks_edits else ""
+        beginning = PARTLY_USABLE if self.is_partly_usable else ""
         return (beginning + "\n".join(lines)) or None
 
     def explain_unread_calendars(self) -> str | None:
@@ -195,22 +198,11 @@ class LoadAborted(Exception):
     """Ends a load at a limit, after an error about it has been recorded."""
 
 
-@dataclass(frozen=True, slots=True)
-class MachineProblem(Problem):
-    """A problem that another machine may not have. ``subject`` names what was checked, such as a user."""
-
-    subject: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class LookupProblem(MachineProblem):
-    """A missing account, file or secret that each run or message looks up again. Each fails while it is missing."""
-
-
 class Findings(Struct):
     """A set of findings. A mistake in defaults is recorded once, however many jobs inherit it.
 
-    If ``offline``, a ``MachineProblem`` becomes a note. Its value counts as unknown, and gets no further findings.
+    A value with an unset variable counts as unknown, and gets no further findings.
+    If ``offline``, a ``MachineProblem`` becomes a note, and its value counts as unknown too.
     If ``keep_going``, a ``LookupProblem`` of jobs or reporters becomes an advisory, and is listed in ``faults``.
     """
 
@@ -253,51 +245,62 @@ class Findings(Struct):
 
     def add_problem(self, problem: Problem, file: str, line: int, column: int, owner: str) -> None:
         """Record a problem at a position. ``owner`` is the distribution whose schema or check found it."""
-        problem = self._name_variables(problem, file)
-        is_skipped = self.offline and isinstance(problem, MachineProblem)
-        is_excused = self.offline and problem.message.endswith(DISABLED)
-        if is_excused or (is_skipped and problem.severity is Severity.ERROR):
-            message = problem.message.removesuffix(DISABLED)
-            self.passed_over[Finding(file, line, column, problem.path, message, hint=problem.hint)] = not is_skipped
+        problem = self._name_variables(classify(problem), file)
+        finding = _locate(problem, file, line, column, owner)
+        if self.offline:
+            self._note_gap(problem, finding)
         if self.offline and isinstance(problem, MachineProblem):
             if "${" in problem.subject and self.is_unknown(file, problem.path):
                 return  # Its variable is listed already.
             self._mark_unknown(file, problem.path)
-            self.add_once(Problem(problem.path, SKIPPED + problem.subject, Severity.NOTE), file, line, column)
-        elif not self.is_unknown(file, problem.path):
-            details = (problem.path, problem.message, _choose_severity(problem), problem.allowed, problem.hint)
-            finding = Finding(file, line, column, *details, owner)
-            if self.is_tolerated(problem):
-                finding = structs.replace(finding, message=finding.message + _TOLERATED)
-                self.faults[finding] = None
-                finding = structs.replace(finding, severity=Severity.ADVISORY)
-            self.add(finding)
+            self.add_once(note_skipped_check(problem.path, problem.subject), file, line, column)
+            return
+        if problem.kind is ProblemKind.UNSET_VARIABLE:
+            self._mark_unknown(file, problem.path)
+        elif self.is_unknown(file, problem.path):
+            return
+        finding = structs.replace(finding, severity=_choose_severity(problem))
+        if problem.is_excused:
+            finding = structs.replace(finding, message=finding.message + _DISABLED)
+        if self.is_tolerated(problem):
+            finding = structs.replace(finding, message=finding.message + _TOLERATED)
+            self.faults[finding] = None
+            finding = structs.replace(finding, severity=Severity.ADVISORY)
+        self.add(finding)
+
+    def _note_gap(self, problem: HostProblem, finding: Finding) -> None:
+        """Remember an error that an offline load passes over."""
+        is_of_machine = isinstance(problem, MachineProblem)
+        if problem.is_excused or (is_of_machine and problem.severity is Severity.ERROR):
+            error = structs.replace(finding, severity=Severity.ERROR, allowed=(), owner="cronstable")
+            self.passed_over[error] = not is_of_machine
 
     def is_tolerated(self, problem: Problem) -> bool:
         """Return True if the problem is an error that ``keep_going`` passes over."""
+        problem = classify(problem)
         if not self.keep_going or _choose_severity(problem) is not Severity.ERROR:
             return False
         # A malformed ``env_file`` is wrong on every machine, but each run reads it again too.
-        is_looked_up = isinstance(problem, LookupProblem) or problem.message.startswith("env_file ")
-        return is_looked_up and not _READ_AGAIN.isdisjoint(problem.path[:1])
+        is_looked_up = isinstance(problem, LookupProblem) or problem.kind is ProblemKind.MALFORMED_ENV_FILE
+        return is_looked_up and _is_read_again(problem)
 
     def add_references(self, file: str, references: Iterable[tuple[KeyPath, str]]) -> None:
         """Note the path and name of each ``${VAR}``, so that an error about such a value names its variables."""
         for path, name in references:
             self._variables.setdefault((file, path), []).append(name)
 
-    def _name_variables(self, problem: Problem, file: str) -> Problem:
+    def _name_variables(self, problem: HostProblem, file: str) -> HostProblem:
         names = self._variables.get((file, problem.path))
-        if not names or problem.message.startswith("the variable "):
+        if not names or problem.variable is not None:
             return problem
-        if problem.severity is not Severity.ERROR and not problem.message.endswith(DISABLED):
+        if problem.severity is not Severity.ERROR and not problem.is_excused:
             return problem
         origin = "the value comes from the variable " + " and ".join(dict.fromkeys(names))
         return replace(problem, hint=f"{origin}; {problem.hint}" if problem.hint else origin)
 
     def add_once(self, problem: Problem, file: str, line: int, column: int) -> None:
         """Record a problem at its first position, and only count the others that have the same message."""
-        finding = Finding(file, line, column, problem.path, problem.message, problem.severity, hint=problem.hint)
+        finding = _locate(classify(problem), file, line, column)
         if problem.message not in self._places:
             self.add(finding)
         self._places.setdefault(problem.message, {})[finding] = None
@@ -305,7 +308,9 @@ class Findings(Struct):
     def is_error(self, problem: Problem) -> bool:
         """Return True if the problem rejects the configuration."""
         is_skipped = self.offline and isinstance(problem, MachineProblem)
-        return _choose_severity(problem) is Severity.ERROR and not is_skipped and not self.is_tolerated(problem)
+        if is_skipped or self.is_tolerated(problem):
+            return False
+        return _choose_severity(classify(problem)) is Severity.ERROR
 
     def is_unknown(self, file: str, path: KeyPath) -> bool:
         """Return True if the value at ``path`` is unknown, or is a part or a container of an unknown value."""
@@ -330,19 +335,28 @@ class Findings(Struct):
         return structs.replace(finding, message=f"{finding.message} (and in {format_count(others, 'other place')})")
 
 
-def _choose_severity(problem: Problem) -> Severity:
-    """A job's file on a share that hangs must not stop the other jobs. A plugin passes on only the error's text."""
-    is_excused = problem.message.endswith(NO_ANSWER) and not _READ_AGAIN.isdisjoint(problem.path[:1])
-    return Severity.ADVISORY if is_excused else problem.severity
+def _choose_severity(problem: HostProblem) -> Severity:
+    """A job's file on a share that hangs must not stop the other jobs."""
+    if problem.kind is ProblemKind.NO_ANSWER and _is_read_again(problem):
+        return Severity.ADVISORY
+    return problem.severity
 
 
-def excuse_disabled(problem: Problem) -> Problem:
-    """Turn an error of a disabled job into an advisory, so that it does not stop the other jobs."""
-    if problem.severity is not Severity.ERROR:
-        return problem
-    return replace(problem, message=problem.message + DISABLED, severity=Severity.ADVISORY)
+def _is_read_again(problem: Problem) -> bool:
+    return not _READ_AGAIN.isdisjoint(problem.path[:1])
 
 
-def prefix_paths(prefix: KeyPath, problems: Iterable[Problem]) -> list[Problem]:
-    """Return copies of the problems with ``prefix`` prepended to their paths."""
-    return [replace(problem, path=(*prefix, *problem.path)) for problem in problems]
+def _locate(problem: HostProblem, file: str, line: int, column: int, owner: str = "cronstable") -> Finding:
+    return Finding(
+        file,
+        line,
+        column,
+        problem.path,
+        problem.message,
+        problem.severity,
+        problem.allowed,
+        problem.hint,
+        owner,
+        problem.kind,
+        problem.variable,
+    )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cronstable.config.model import MachineProblem, prefix_paths
+from cronstable.config.problems import MachineProblem, prefix_paths
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.plugin.discovery import PluginInfo, format_error
 from cronstable.plugin.errors import FactoryError, InvalidSettings

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from cronstable.config.model import MachineProblem, prefix_paths
 from cronstable.config.plugin_failures import describe_plugin_failure
+from cronstable.config.problems import MachineProblem, classify, prefix_paths
 from cronstable.config.schema import fill_defaults
 from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.secrets import check_secrets
-from cronstable.model.finding import KeyPath, Problem, Severity
+from cronstable.model.finding import KeyPath, Problem, ProblemKind, Severity
 from cronstable.model.job import MASK_KEY, Json
 from cronstable.plugin.descriptors import NotifierBackend, ObserverProvider
 from cronstable.plugin.manager import Plugins, Provided
@@ -19,9 +19,7 @@ from cronstable.plugin.manager import Plugins, Provided
 ADDRESS_KEYS: Final = ("url", "dsn")
 """The secrets that say where a section sends its messages. An empty one switches the section off."""
 
-_NO_SOURCE: Final = "has no source"
-_EMPTY: Final = (_NO_SOURCE, "is empty")
-_UNSET: Final = "is not set"
+_EMPTY: Final = (ProblemKind.SECRET_WITHOUT_SOURCE, ProblemKind.EMPTY_SECRET)
 
 
 def owns_mask_key(backend: NotifierBackend) -> bool:
@@ -50,11 +48,12 @@ def check_destination(
     problems = check_secrets(dict(section), rule, path, environ, watched)
     for problem in problems:
         key = problem.path[len(path)]
-        if key in ADDRESS_KEYS and problem.message.endswith((*_EMPTY, _UNSET)):
+        kind = classify(problem).kind
+        if key in ADDRESS_KEYS and kind in (*_EMPTY, ProblemKind.UNSET_SECRET):
             hint = f"fill in `{key}`, or remove `{path[-1]}`"
             message = f"`{path[-1]}` is off: {problem.message}"
             advisory = replace(problem, message=message, severity=Severity.ADVISORY, allowed=(), hint=hint)
-            return False, [] if problem.message.endswith(_NO_SOURCE) else [advisory]
+            return False, [] if kind is ProblemKind.SECRET_WITHOUT_SOURCE else [advisory]
     return True, problems
 
 
@@ -76,7 +75,7 @@ def _review_secrets(backend: NotifierBackend, section: Mapping[str, Json], probl
     review = backend.review_secret
     if review is None:
         return problems
-    return list(filter(None, (review(section, problem, problem.message.endswith(_EMPTY)) for problem in problems)))
+    return list(filter(None, (review(section, problem, classify(problem).kind in _EMPTY) for problem in problems)))
 
 
 def check_reporters(

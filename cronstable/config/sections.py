@@ -14,13 +14,9 @@ from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.document import Map, YamlDocument
 from cronstable.config.files import Source
 from cronstable.config.interpolate import Interpolator
-from cronstable.config.model import (
-    ClusterConfig,
-    Findings,
-    MachineProblem,
-    StateConfig,
-)
+from cronstable.config.model import ClusterConfig, Findings, StateConfig
 from cronstable.config.plugin_failures import describe_plugin_failure
+from cronstable.config.problems import MachineProblem
 from cronstable.config.report_sections import check_destination, check_reporters
 from cronstable.config.schema import ComposedSchema, fill_defaults
 from cronstable.config.validation.conversion import NULLS
@@ -83,6 +79,8 @@ class SectionLoader(Struct):
                 selections[key] = select(section, interpolator.expand(chosen, ()), self.plugins)
                 if interpolator.problems and self.findings.offline:
                     selections[key].problems[:] = [MachineProblem((key,), "", subject=f"the other keys of `{key}`")]
+                elif interpolator.problems:
+                    selections[key].problems.clear()
         return selections
 
     def load(self, source: Source, root: Map, checked: Validation, selections: Mapping[str, Selection]) -> None:

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cronstable.config.model import LoadResult
-from cronstable.model.finding import Finding, Severity
+from cronstable.model.finding import Finding, ProblemKind, Severity
 from cronstable.system.share_reads import NO_ANSWER, ShareReads
 
 CALENDAR_TRIES: Final = 4
@@ -19,7 +19,7 @@ def load_in_time(load: Callable[[], LoadResult], shares: ShareReads) -> LoadResu
     """Call ``load`` with a limit on its reads from shares. Each path that has not answered gets a finding."""
     with shares.limit() as unanswered:
         result = load()
-    told = "\n".join(finding.message for finding in result.findings if NO_ANSWER in finding.message)
+    told = "\n".join(finding.message for finding in result.findings if finding.kind is ProblemKind.NO_ANSWER)
     message = f"{NO_ANSWER}, so it counts as unchanged"
     added = (Finding(path, 0, 0, (), message, Severity.ADVISORY) for path in unanswered if path not in told)
     return replace(result, findings=(*result.findings, *added), unanswered=tuple(unanswered), shares=shares)
@@ -38,5 +38,6 @@ def load_at_start(load: Callable[[], LoadResult], warn: Callable[[str], None]) -
 
 def _must_wait(result: LoadResult, tries: int) -> bool:
     if result.config is None:
-        return any(finding.severity is Severity.ERROR and NO_ANSWER in finding.message for finding in result.findings)
+        errors = (finding for finding in result.findings if finding.severity is Severity.ERROR)
+        return any(error.kind is ProblemKind.NO_ANSWER for error in errors)
     return tries < CALENDAR_TRIES and result.config.explain_unread_calendars() is not None

@@ -16,6 +16,7 @@ from msgspec import Struct, field, structs
 
 from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.interpolate import Interpolator
+from cronstable.config.problems import HostProblem
 from cronstable.config.validation.conversion import Rule, convert
 from cronstable.config.validation.messages import quote
 from cronstable.model.finding import KeyPath, Problem
@@ -78,7 +79,8 @@ class TypedVariables(Struct):
         if names and not text.strip():
             # Compose passes an unset variable on as empty. As a null, that would silently remove a limit.
             hint = f"give it a value, or write ${{{names[0]}:-default}}"
-            interpolator.problems.append(Problem(path, f"the variable {names[0]} is empty", hint=hint))
+            message = f"the variable {names[0]} is empty"
+            interpolator.problems.append(HostProblem(path, message, hint=hint, variable=names[0]))
         if len(interpolator.problems) > known:
             self.guessed.append(path)
             return next(_list_stand_ins(rule), written)

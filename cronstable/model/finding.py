@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from typing import TypeAlias
 
 from msgspec import Struct
@@ -21,6 +21,24 @@ class Severity(StrEnum):
     ERROR = "error"
     ADVISORY = "advisory"
     NOTE = "note"
+
+
+class ProblemKind(Enum):
+    """What is wrong. The host decides by this, and never by a message. A kind exists only if a decision needs it."""
+
+    OTHER = auto()
+    UNKNOWN_KEY = auto()
+    UNSET_VARIABLE = auto()
+    """A value has a ``${VAR}`` without a default, and the variable is not set."""
+    SECRET_WITHOUT_SOURCE = auto()
+    EMPTY_SECRET = auto()
+    UNSET_SECRET = auto()
+    """The variable that ``fromEnvVar`` names is not set."""
+    MALFORMED_ENV_FILE = auto()
+    NO_ANSWER = auto()
+    """A file is on a share that hangs."""
+    SKIPPED_CHECK = auto()
+    """Offline validation has left out a check, because it depends on the machine."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +59,7 @@ class Finding(Struct, frozen=True):
     """A configuration problem with its location. ``line`` and ``column`` count from 1 and are 0 if unknown.
 
     ``owner``: the distribution whose schema or check found the problem, such as ``cronstable-fs``.
+    ``variable``: the variable of the daemon's environment that is unset or empty, if that is the problem.
     """
 
     file: str
@@ -52,6 +71,8 @@ class Finding(Struct, frozen=True):
     allowed: tuple[str, ...] = ()
     hint: str | None = None
     owner: str = "cronstable"
+    kind: ProblemKind = ProblemKind.OTHER
+    variable: str | None = None
 
 
 def format_key_path(path: KeyPath) -> str:

@@ -27,6 +27,10 @@ NO_ANSWER: Final = "its mount does not answer"
 _Read: TypeAlias = tuple[Callable[..., Any], tuple[Hashable, ...]]
 
 
+class NoAnswer(TimeoutError):
+    """A share has not answered a read in time, and has no earlier result for it."""
+
+
 class _Share(Struct):
     """The unfinished reads of one mount, in order. ``is_late``: one has timed out, so the others do not wait."""
 
@@ -74,9 +78,9 @@ class ShareReads:
                 share.is_late = False
 
     def recall(self, read: _Read) -> Any:
-        """Return the last result of a read, or raise ``TimeoutError``."""
+        """Return the last result of a read, or raise ``NoAnswer``."""
         if read not in self._results:
-            raise TimeoutError(errno.ETIMEDOUT, NO_ANSWER)
+            raise NoAnswer(errno.ETIMEDOUT, NO_ANSWER)
         return self._results[read]
 
     def _work(self, mount: str, share: _Share) -> None:
@@ -111,7 +115,7 @@ _limit: Final[ContextVar[_Limit | None]] = ContextVar("limit", default=None)
 def read_in_time(call: Callable[..., T], path: str, *args: Hashable) -> T:
     """Return ``call(path, *args)``.
 
-    Within ``ShareReads.limit``, a share that is late gives the call's last result, or else ``TimeoutError``.
+    Within ``ShareReads.limit``, a share that is late gives the call's last result, or else ``NoAnswer``.
     """
     limit = _limit.get()
     shared = None if limit is None else limit.mounts.find_share(path)

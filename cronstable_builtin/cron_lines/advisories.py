@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from cronstable.cli.crontab_import.duplicates import find_duplicates
 from cronstable.cli.crontab_import.machine import Machine
-from cronstable.config.model import MachineProblem
+from cronstable.config.problems import MachineProblem
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Job, Json
 from cronstable_builtin.cron_lines.duplicates import (

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import os
-import re
 import socket
 from collections.abc import Container, Iterable, Mapping, Set
 from functools import partial
@@ -107,12 +106,12 @@ def _is_needed(gap: Gap, jobs: Mapping[str, Job]) -> bool:
 def _explain_variable(gap: Gap, withheld: Set[str]) -> Gap:
     if not gap.is_unset and gap.path[-1:] != ("fromEnvVar",):
         return gap
-    named = re.search(r"variable `?(\w+)", gap.finding.message)
-    if named is not None and (name := named[1]) in withheld:
+    name = gap.finding.variable or ""
+    if name in withheld:
         message = f"your variable {name} is not passed on"
         return replace(gap, finding=replace(gap.finding, message=message, hint=explain_passing([name])))
     hint = "pass it on with -e NAME, or set it with -e NAME=VALUE"
-    if re.search("CRONSTABLE_(SCHEDULED_|TIMEZONE)", gap.finding.message):
+    if name.startswith(("CRONSTABLE_SCHEDULED_", "CRONSTABLE_TIMEZONE")):
         hint = "only a run has it, so use it in `command`"
     return replace(gap, finding=replace(gap.finding, hint=hint))
 

@@ -19,7 +19,7 @@ from cronstable.config.crontabs.reader import (
 )
 from cronstable.config.job_options import JobSettings
 from cronstable.config.jobs import JobCollector
-from cronstable.config.model import SKIPPED, MachineProblem
+from cronstable.config.problems import MachineProblem, note_skipped_check
 from cronstable.config.shell_text import uses_relative_path
 from cronstable.config.validation.host_zone import HOST_ZONE
 from cronstable.config.zones import find_local_zone, find_unknown_tz, list_offsets
@@ -45,7 +45,12 @@ class CrontabJobs:
         self._advised: set[str] = set()
 
     def __iter__(self) -> Iterator[Job]:
-        reader = CrontabReader(self._report, path=self._options.environ.get("PATH"), offline=self._findings.offline)
+        reader = CrontabReader(
+            self._report,
+            path=self._options.environ.get("PATH"),
+            offline=self._findings.offline,
+            report_skipped=self._report_skipped,
+        )
         lines = list(reader.parse(self._text))
         like_cron = bool(self._parse_switch(reader, LIKE_CRON))
         at_each_start = bool(self._parse_switch(reader, AT_EACH_START))
@@ -154,10 +159,10 @@ class CrontabJobs:
 
     def _report(self, number: int, message: str, hint: str | None, severity: Severity) -> None:
         problem = Problem((), message, severity, hint=hint)
-        if message.startswith(SKIPPED):
-            self._findings.add_once(problem, self._file, number, 1)
-        else:
-            self._findings.add_problem(problem, self._file, number, 1, "cronstable")
+        self._findings.add_problem(problem, self._file, number, 1, "cronstable")
+
+    def _report_skipped(self, number: int, subject: str) -> None:
+        self._findings.add_once(note_skipped_check((), subject), self._file, number, 1)
 
 
 def _can_enter(path: str) -> bool:

@@ -17,7 +17,6 @@ from typing import Final
 from msgspec import Struct, field
 
 from cronstable.config.limits import MAX_JOBS, TOO_MANY_JOBS
-from cronstable.config.model import SKIPPED
 from cronstable.config.pasted import check_command, check_line_end, check_value
 from cronstable.config.shell_text import is_builtin, refers_to_variable, remove_quoted
 from cronstable.config.validation.accounts import find_account
@@ -122,6 +121,7 @@ class CrontabReader(Struct):
     path: str | None = None
     for_import: bool = False
     offline: bool = False
+    report_skipped: Callable[[int, str], None] = lambda *_: None  # gets a line, and what ``offline`` has not checked
     passes_all: bool = False
     switches: dict[str, tuple[int, str]] = field(default_factory=dict)
     _name: tuple[int, str] | None = None  # the comment that waits for its entry
@@ -307,7 +307,7 @@ class CrontabReader(Struct):
         if not rest or not re.fullmatch(_USER_NAME, first) or self._is_program(first):
             return True
         if self.offline and first != "root":
-            self.report(number, f"{SKIPPED}the search for the program `{first}`", None, Severity.NOTE)
+            self.report_skipped(number, f"the search for the program `{first}`")
             return True
         if find_account("user", first) is not None:
             self._report_error(

@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Iterator
 
-from cronstable.config.model import LookupProblem, MachineProblem
+from cronstable.config.problems import LookupProblem, MachineProblem
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import JobOptions
 

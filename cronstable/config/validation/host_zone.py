@@ -9,7 +9,7 @@ from functools import cache
 from typing import Final
 
 from cronstable.config.jobs import JobCollector
-from cronstable.config.model import MachineProblem
+from cronstable.config.problems import MachineProblem
 from cronstable.config.zones import find_local_zone, find_unknown_tz, list_offsets
 from cronstable.cron.calendar import Calendar
 from cronstable.cron.expression import Schedule

@@ -11,7 +11,8 @@ from typing import Final
 
 from cronstable.config.jobs import JobCollector
 from cronstable.config.merge import Layer
-from cronstable.config.model import ClusterConfig, MachineProblem
+from cronstable.config.model import ClusterConfig
+from cronstable.config.problems import MachineProblem
 from cronstable.config.shell_work import list_needs
 from cronstable.config.zones import list_offsets
 from cronstable.model.finding import Finding, Problem, Severity

@@ -9,13 +9,15 @@ import difflib
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 from jsonschema.exceptions import ValidationError
 from msgspec import Struct
 
+from cronstable.config.problems import HostProblem
 from cronstable.cron.lengths import LENGTH_HINT, SECONDS_FORMAT
-from cronstable.model.finding import KeyPath, Problem
+from cronstable.model.finding import KeyPath, Problem, ProblemKind
 from cronstable.model.redaction import contains_secret, is_secret_path
 
 _TYPE_WORDS: Final = {
@@ -27,7 +29,6 @@ _TYPE_WORDS: Final = {
     "object": "a mapping",
     "null": "nothing",
 }
-UNKNOWN_KEY: Final = "unknown key"
 """The start of every message about an unknown key."""
 
 _MAX_QUOTE_LENGTH: Final = 60
@@ -192,7 +193,12 @@ def _explain_required(error: _SchemaFailure) -> Iterator[Problem]:
     # jsonschema reports each missing key on its own.
     keys = [named[1]] if named and named[1] in missing else missing
     for key in keys:
-        yield Problem(error.path, f"`{key}` is missing")
+        yield describe_missing_key(error.path, key)
+
+
+def describe_missing_key(path: KeyPath, key: str) -> Problem:
+    """Return the problem of a mapping that lacks a required key."""
+    return Problem(path, f"`{key}` is missing")
 
 
 def _explain_unknown_keys(error: _SchemaFailure) -> Iterator[Problem]:
@@ -202,11 +208,11 @@ def _explain_unknown_keys(error: _SchemaFailure) -> Iterator[Problem]:
             continue
         meant = _find_synonym(key, known) or find_close_match(key, list(known))
         path = (*error.path, key)
-        message = f"{UNKNOWN_KEY} `{key}`"
+        problem = HostProblem(path, f"unknown key `{key}`", kind=ProblemKind.UNKNOWN_KEY)
         if meant:
-            yield Problem(path, message, hint=f"did you mean `{meant}`?")
+            yield replace(problem, hint=f"did you mean `{meant}`?")
         else:
-            yield Problem(path, message, allowed=tuple(known) if len(known) <= 12 else ())
+            yield replace(problem, allowed=tuple(known) if len(known) <= 12 else ())
 
 
 def _find_synonym(key: str, known: Mapping[str, Any]) -> str | None:

@@ -8,8 +8,8 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.config.job_options import OptionsBuilder
-from cronstable.config.model import LookupProblem
 from cronstable.config.plugin_failures import describe_plugin_failure
+from cronstable.config.problems import LookupProblem, classify_read_error
 from cronstable.config.schema import fill_defaults
 from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.secrets import check_secrets
@@ -70,7 +70,8 @@ def _check_config_files(name: str, section: Json, builder: OptionsBuilder) -> It
             except OSError as error:
                 hint = hint_at_home(path) or "name a file that the daemon's user can read"
                 message = f"{path} cannot be read: {error.strerror}"
-                yield LookupProblem((name, key), message, hint=hint, subject=f"the file {path}")
+                kind = classify_read_error(error)
+                yield LookupProblem((name, key), message, hint=hint, kind=kind, subject=f"the file {path}")
 
 
 def _check_process_keys(backend: RunnerBackend, job: Mapping[str, Json], options: JobOptions) -> Iterator[Problem]:

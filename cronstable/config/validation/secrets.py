@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from cronstable.config.model import LookupProblem
 from cronstable.config.pasted import check_value
+from cronstable.config.problems import HostProblem, LookupProblem, classify_read_error
 from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.conversion import Rule
-from cronstable.model.finding import KeyPath, Problem, Severity
+from cronstable.model.finding import KeyPath, Problem, ProblemKind, Severity
 from cronstable.model.job import Json
 from cronstable.system.text_files import read_text_file
 
@@ -63,30 +63,33 @@ def _check_source(path: KeyPath, source: Mapping[str, Json], environ: Mapping[st
             continue
         where = (*path, key)
         if key == "value":
-            return None if given else Problem(where, "the secret is empty")
+            return None if given else HostProblem(where, "the secret is empty", kind=ProblemKind.EMPTY_SECRET)
         if not given:
-            return Problem(where, f"`{key}` is empty")
+            return HostProblem(where, f"`{key}` is empty", kind=ProblemKind.EMPTY_SECRET)
         if key == "fromFile":
             return check_secret_file(where, given)
         if not environ.get(given):
             state = "is empty" if given in environ else "is not set"
+            kind = ProblemKind.EMPTY_SECRET if given in environ else ProblemKind.UNSET_SECRET
             message = f"the variable {given}, which holds the secret, {state}"
-            return LookupProblem(where, message, subject=f"the variable {given}")
+            return LookupProblem(where, message, kind=kind, variable=given, subject=f"the variable {given}")
         return None
-    return Problem(path, "the secret has no source", allowed=SOURCES)
+    return HostProblem(path, "the secret has no source", allowed=SOURCES, kind=ProblemKind.SECRET_WITHOUT_SOURCE)
 
 
 def check_secret_file(where: KeyPath, name: str, *, is_variable: bool = False) -> Problem | None:
     """Return the problem of the secret in the file ``name``, if it has one. A variable cannot hold a NUL."""
 
-    def describe(state: str, severity: Severity = Severity.ERROR, hint: str | None = None) -> Problem:
+    def describe(
+        state: str, severity: Severity = Severity.ERROR, hint: str | None = None, kind: ProblemKind = ProblemKind.OTHER
+    ) -> Problem:
         message, subject = f"the secret in {name} {state}", f"the secret file {name}"
-        return LookupProblem(where, message, severity, hint=hint, subject=subject)
+        return LookupProblem(where, message, severity, hint=hint, kind=kind, subject=subject)
 
     try:
         text = read_text_file(name).strip()
     except OSError as error:
-        return describe(f"cannot be read: {error.strerror}", hint=hint_at_home(name))
+        return describe(f"cannot be read: {error.strerror}", hint=hint_at_home(name), kind=classify_read_error(error))
     if is_variable and "\0" in text:
         return describe("contains a NUL character")
     if is_variable and len(text.encode()) > MAX_VARIABLE_BYTES:
@@ -94,4 +97,4 @@ def check_secret_file(where: KeyPath, name: str, *, is_variable: bool = False) -
         return describe(state, Severity.ADVISORY, "pass the file's path as `value`, and read the file in the job")
     if remark := check_value(text):
         return describe(remark, Severity.ADVISORY)
-    return None if text else describe("is empty")
+    return None if text else describe("is empty", kind=ProblemKind.EMPTY_SECRET)

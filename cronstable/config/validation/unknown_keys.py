@@ -9,10 +9,11 @@ from typing import assert_never
 
 from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.document import Map
+from cronstable.config.problems import classify
 from cronstable.config.schema import ComposedSchema
 from cronstable.config.validation.foreign_keys import explain_foreign_key
-from cronstable.config.validation.messages import UNKNOWN_KEY, quote
-from cronstable.model.finding import KeyPath, Problem
+from cronstable.config.validation.messages import quote
+from cronstable.model.finding import KeyPath, Problem, ProblemKind
 from cronstable.model.job import Json
 from cronstable.plugin.factories import explain_missing_schema
 from cronstable.plugin.hints import CALENDAR_SOURCE, INSTALL_WITH, YIELDING_KEYS
@@ -79,7 +80,7 @@ def _find_cause(problem: Problem, plugins: Plugins, composed: ComposedSchema, *,
     path = problem.path
     if len(path) == 2 and composed.is_in_defaults(path) and path[1] in plugins.runners:
         return _Cause.RUNNER_IN_DEFAULTS
-    if not problem.message.startswith(UNKNOWN_KEY):
+    if classify(problem).kind is not ProblemKind.UNKNOWN_KEY:
         return _Cause.ALREADY_EXPLAINED
     if _is_job_key_too_deep(path, plugins):
         return _Cause.JOB_KEY_TOO_DEEP

@@ -15,17 +15,17 @@ from msgspec import Struct, field
 
 from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.limits import MAX_FINDINGS
-from cronstable.config.model import prefix_paths
+from cronstable.config.problems import prefix_paths
 from cronstable.config.schema import JOB_REQUIRED, ComposedSchema, Schema
 from cronstable.config.validation.conversion import Converter, JobShape, Rule, convert
-from cronstable.config.validation.messages import explain_error
+from cronstable.config.validation.messages import describe_missing_key, explain_error
 from cronstable.cron.forms import MAX_ITEMS
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
 from cronstable.plugin.hints import SCHEDULE_KEY
 
-_NO_COMMAND: Final = Problem((), "`command` is missing")
-NO_SCHEDULE: Final = Problem((), "`schedule` is missing")
+_NO_COMMAND: Final = describe_missing_key((), "command")
+NO_SCHEDULE: Final = describe_missing_key((), "schedule")
 
 
 class Validation(Struct):

@@ -203,3 +203,18 @@ def test_a_reload_keeps_the_applied_version_of_a_file_and_applies_the_others(wri
 def test_a_new_file_cannot_displace_the_jobs_that_run(write):
     write(good_yaml=GOOD + NEIGHBOUR).on_applied()
     assert write(a_yaml=GOOD).config is None
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        JOBS.replace("@daily", "${NOPE}"),
+        JOBS + "    timezone: ${NOPE}\n",
+        JOBS + "    except: ['${NOPE}']\n",
+        JOBS + "    executionTimeout: ${NOPE}\n",
+    ],
+)
+def test_an_unset_variable_costs_only_its_job_whichever_key_has_it(write, text):
+    result = write(a_yaml=text + NEIGHBOUR)
+    assert list_names(result) == ["good", "neighbour"]
+    assert [fault.variable for fault in result.config.faults] == ["NOPE"]
