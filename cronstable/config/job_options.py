@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, tzinfo
 from types import MappingProxyType
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, field
 
@@ -19,6 +19,7 @@ from cronstable.config.report_sections import check_observer, check_reporters
 from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.accounts import check_accounts
 from cronstable.config.validation.conversion import Rule
+from cronstable.config.validation.run_results import check_output_texts, check_skip_codes, has_exit_codes
 from cronstable.config.validation.secrets import check_secret_file
 from cronstable.config.zones import find_local_zone, find_zone
 from cronstable.model.finding import Problem, ProblemKind, Severity
@@ -135,6 +136,8 @@ class OptionsBuilder(Struct):
             backend = self.plugins.runners[name].descriptor
             fields.setdefault("capture_stdout", backend.capture_stdout)
             merged = {**merged, name: _drop_defaults(backend.schema, merged[name])}
+            if not has_exit_codes(backend) and "jobs[].skipExitCodes" not in self.plugins.overridden:
+                merged.pop("skipExitCodes", None)  # It is refused in the job, and ignored if it comes from `defaults`.
         fields["is_stdout_implied"] = "captureStdout" not in merged and not fields.get("capture_stdout")
         if "concurrencyPolicy" in merged:
             fields["concurrency_policy"] = ConcurrencyPolicy(str(merged["concurrencyPolicy"]))
@@ -142,9 +145,7 @@ class OptionsBuilder(Struct):
             fields["cluster_policy"] = ClusterPolicy(str(merged["clusterPolicy"]))
         fails_when = merged.get("failsWhen")
         if isinstance(fails_when, dict):
-            fields["fails_when"] = FailsWhen(
-                **{FAILS_WHEN_FIELDS[key]: bool(value) for key, value in fails_when.items()}
-            )
+            fields["fails_when"] = _read_fails_when(fails_when)
         environment = merged.get("environment")
         entries = []
         if isinstance(environment, list):
@@ -221,6 +222,8 @@ class OptionsBuilder(Struct):
             problems += self._check_env_file(options.env_file)
         problems += check_accounts(options)
         problems += _check_after_failures(options)
+        problems += check_output_texts(options)
+        problems += check_skip_codes(options)
         if options.params:
             # Imported late, because most configurations have no parameters.
             from cronstable.config.validation.params import check_declarations
@@ -287,6 +290,11 @@ def _guess_user(options: JobOptions) -> str | int | None:
     if options.user is not None or not directory.startswith("~"):
         return options.user
     return directory[1:].partition("/")[0] or None
+
+
+def _read_fails_when(section: Mapping[str, Any]) -> FailsWhen:
+    flags = {name: bool(section[key]) for key, name in FAILS_WHEN_FIELDS.items() if key in section}
+    return FailsWhen(**flags, output_contains=tuple(section.get("outputContains") or ()))
 
 
 def _check_after_failures(options: JobOptions) -> Iterator[Problem]:

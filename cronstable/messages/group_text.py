@@ -15,6 +15,7 @@ from cronstable.messages.report_text import (
     CHAT_LINE_LENGTH,
     NAMED_JOBS,
     count_streaks,
+    ends_without_success,
     explain_row,
     find_error,
     find_own_node,
@@ -198,7 +199,7 @@ def _classify(report: Report) -> _News:
     if is_edit_row(record):
         return _EDITS[record.skip_detail]
     if report.event == "onSuccess":
-        return _News.DISMISSED if record.kind is RowKind.DISMISSAL else _News.RECOVERED
+        return _News.DISMISSED if ends_without_success(record) else _News.RECOVERED
     if list_undone_descendants(report):
         return _News.CHILD_UNDONE
     if kind != "failing":
@@ -290,7 +291,10 @@ def _list_full_entry(entry: _Entry, detail: _Detail) -> Iterator[str]:
 def _list_last_lines(report: Report, error: str) -> Iterator[str]:
     """Yield the end of the stream that has the error, unless the error is all of it."""
     stdout, stderr = report.record.stdout, report.record.stderr
-    output = stderr if find_error_line(None, stderr) == find_error(report.record) else stdout
+    is_on_stderr = find_error_line(None, stderr) == find_error(report.record)
+    if report.record.error_line:
+        is_on_stderr = report.record.error_line in strip_controls(stderr or "")
+    output = stderr if is_on_stderr else stdout
     lines = split_lines((output or "").strip("\n"))[-LAST_LINES:]
     if " ".join(strip_controls("\n".join(lines)).split()) == error:
         return

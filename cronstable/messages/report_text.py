@@ -94,7 +94,7 @@ def _name_alert(record: RunRecord, alert: Alert) -> str:
         left = _count_undone(listed)
         return f"runs again, but {left}" if alert.kind == "recovered" else f"still needs a repair: {left}"
     if alert.kind == "recovered":
-        return "has recovered" if record.kind is not RowKind.DISMISSAL else "needs no repair any more"
+        return "needs no repair any more" if ends_without_success(record) else "has recovered"
     is_first = alert.kind == "failing"
     if record.skip_reason == STUCK:
         return "is stuck" if is_first else "has not succeeded since it got stuck"
@@ -107,6 +107,11 @@ def _name_alert(record: RunRecord, alert: Alert) -> str:
     if record.outcome is Outcome.UNKNOWN:
         return "was interrupted" if is_first else "has not succeeded since it was interrupted"
     return "has failed" if is_first else "still needs a repair"
+
+
+def ends_without_success(record: RunRecord) -> bool:
+    """Return True if the row that ends an alert is a dismissal, or a run that had nothing to do."""
+    return record.kind in (RowKind.DISMISSAL, RowKind.NOTHING_TO_DO)
 
 
 def _name_miss(record: RunRecord) -> str:
@@ -229,7 +234,9 @@ def _list_cause(report: Report, reason: str) -> Iterator[_Line]:
 
 def find_error(record: RunRecord) -> str:
     """Return the error line of a run that has failed, and an empty string for any other row."""
-    return find_error_line(record.stdout, record.stderr) if record.outcome is Outcome.FAILURE else ""
+    if record.outcome is not Outcome.FAILURE:
+        return ""
+    return record.error_line or find_error_line(record.stdout, record.stderr)
 
 
 def name_key_to_change(record: RunRecord) -> str | None:
@@ -370,6 +377,10 @@ def _format_end(report: Report, alert: Alert) -> str:
         times = " to ".join(format_short_time(at, zone) for at in ends if at)
         what = f"dismissed {record.key.job} for {times}" if times else f"dismissed the failure of {name}"
         return f"{record.key.started_by} has {what}: {record.skip_detail}"
+    if record.kind is RowKind.NOTHING_TO_DO:
+        at = record.key.nominal_time
+        time = "" if at is None else f" for {format_short_time(at, zone)}"
+        return f"{name} ran again{time}, and had nothing to do (exit {record.exit_code})."
     text = f"{name} has recovered after {count_streaks([alert])} since {format_short_time(alert.since, zone)}."
     if record.confirmed and (at := record.key.nominal_time) is not None:
         text += f" {record.key.started_by} has confirmed the run of {format_short_time(at, zone)}: {record.skip_detail}"

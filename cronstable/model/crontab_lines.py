@@ -20,7 +20,7 @@ from typing import Final, TypeAlias
 
 from cronstable.model.job import Job
 from cronstable.model.redaction import is_secret_variable
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import RunRecord, is_skipped_start
 
 KEYS_PER_NAME: Final = 8
 
@@ -171,7 +171,7 @@ class CrontabLines:
         """
         if row.line_key is not None or row.key.job not in self.history:
             return row
-        is_scheduled_skip = row.outcome is Outcome.SKIPPED and row.key.started_by is None
+        is_scheduled_skip = is_skipped_start(row) and row.key.started_by is None
         at = row.key.scheduled_at if is_scheduled_skip else row.started_at
         return replace(row, line_key=self.find_key(row.key.job, row.finished_at if at is None else at))
 

@@ -105,6 +105,7 @@ class Reason(StrEnum):
     CANCELLED = "cancelled", "it was cancelled while it waited"
     RULE_ERROR = "rule-error", "an admission rule failed; see the log"
     DISMISSED = "dismissed", "an operator has dismissed it"
+    NOTHING_TO_DO = "nothing-to-do", "it had nothing to do"
 
 
 class ReasonKind(Enum):
@@ -128,7 +129,7 @@ _CODES: Final = {
     ReasonKind.NOT_HERE: """not-leader not-owner no-quorum conflict converging deadline-passed stale-view
         due-before-term manager-absent gate-error fenced claim-taken started-unclaimed""",
     ReasonKind.ASKED_FOR: """concurrency-forbid queue-full slot-held paused disabled cancelled last-not-succeeded
-        not-admitted retry-settled reboot-already-ran dismissed""",
+        not-admitted retry-settled reboot-already-ran dismissed nothing-to-do""",
     ReasonKind.MISSED: """stopping late-resync downtime outside-window fate-unknown job-not-remembered catch-up-off
         coalesced starting-deadline log-full store-unavailable start-failed missed-by-rule wait-expired wait-abandoned
         too-many-waiting rule-error""",

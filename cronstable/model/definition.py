@@ -109,6 +109,8 @@ def _define_options(options: JobOptions) -> Definition:
         for key, name in FAILS_WHEN_FIELDS.items()
         if getattr(options.fails_when, name) != getattr(_DEFAULTS.fails_when, name)
     }
+    if texts := options.fails_when.output_contains:
+        fails["outputContains"] = list(texts)
     if fails:
         keys["failsWhen"] = fails
     hidden: dict[str, bytes] = {}

@@ -143,6 +143,8 @@ def _dump_options(options: JobOptions, env: list[str], rule_keys: Mapping[str, J
     if options.from_crontab:
         # Version 2.0 hashed crontab jobs with True. They keep their ID, stored retries and @reboot markers.
         fails["producesStderr"] = True
+    if texts := options.fails_when.output_contains:  # A job without texts keeps the ID that it had in 2.9.
+        fails["outputContains"] = list(texts)
     document["failsWhen"] = fails
     document["timezone"] = options.timezone or ("UTC" if options.utc else None)
     document["environment"] = list(env)

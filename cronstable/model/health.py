@@ -17,7 +17,7 @@ from cronstable.model.decision import STUCK, Reason
 from cronstable.model.job import Job
 from cronstable.model.job_state import CLOSING, JobState, count_failed, covers, get_failed_time, is_tolerated
 from cronstable.model.repairs import RepairAdvisor, RepairEntry
-from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger
+from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger, had_nothing_to_do
 
 
 @dataclass(frozen=True, slots=True)
@@ -372,11 +372,24 @@ class HealthJudge:
         for parent in filter(None, map(self._facts.jobs.get, names)):
             result = _find_newest_result(self._facts.get_runs(parent, self._node).history, skip.key.scheduled_at or 0)
             if result is None or result.outcome is not Outcome.SUCCESS:
-                return not self._is_given_up(job, runs, skip)
+                return not (self._is_given_up(job, runs, skip) or self._is_needless(job, runs, skip))
         return False
+
+    def _is_needless(self, job: Job, runs: JobRuns, skip: RunRecord) -> bool:
+        """Return True if a child was skipped because an ancestor had nothing to do."""
+        histories = self._collect_histories(job, runs, skip)
+        if not any(had_nothing_to_do(row) for each in histories.values() for row in each.rows):
+            return False
+        at = skip.key.scheduled_at or 0
+        roots = (series.left_out_with for series in histories[job.name].judge(at, at))
+        return any(root is not None and root.cause == Reason.NOTHING_TO_DO for root in roots)
 
     def _is_given_up(self, job: Job, runs: JobRuns, row: RunRecord) -> bool:
         """Return True if an operator has dismissed a row's occurrences, or those for which they were skipped."""
+        return self._collect_histories(job, runs, row)[job.name].is_dismissed(row)
+
+    def _collect_histories(self, job: Job, runs: JobRuns, row: RunRecord) -> dict[str, JobHistory]:
+        """Return by name the histories of the latest rows of a job, and of the ancestors on which a row depends."""
         parents: dict[str, list[JobHistory]] = {job.name: []}  # Each history holds its list, which the loop fills.
         own_runs = runs.nodes.get(row.node or "", runs)
         histories = {job.name: JobHistory(job, own_runs.history, parents=parents[job.name])}
@@ -390,7 +403,7 @@ class HealthJudge:
                     histories[parent.name] = JobHistory(parent, rows, parents=parents[parent.name])
                     queue.append(parent.name)
                 parents[name].append(histories[parent.name])
-        return histories[job.name].is_dismissed(row)
+        return histories
 
 
 def _find_newest_result(rows: Iterable[RunRecord], until: EpochSeconds) -> RunRecord | None:

@@ -121,6 +121,11 @@ class JobOptions:
         return frozenset({0, *self._read("successExitCodes")})
 
     @property
+    def skip_exit_codes(self) -> frozenset[int]:
+        """The exit codes with which a run says that it had nothing to do."""
+        return frozenset(self._read("skipExitCodes"))
+
+    @property
     def on_lease_lost(self) -> OnLeaseLost:
         """What to do with a run if its node may have lost leadership."""
         return OnLeaseLost(self._read("onLeaseLost"))

@@ -87,11 +87,11 @@ _exit_codes = partial(_define, "array", items={"type": "integer", "minimum": 0, 
 _FAILS_WHEN: Final = (
     ("producesStdout", "produces_stdout", "Fail if output was captured on stdout."),
     ("producesStderr", "produces_stderr", "Fail if output was captured on stderr."),
-    ("nonzeroReturn", "nonzero_return", "Fail if the exit code is not 0 or in `successExitCodes`."),
+    ("nonzeroReturn", "nonzero_return", "Fail if the exit code is not 0, or in `successExitCodes` or `skipExitCodes`."),
     ("always", "always", "Fail whenever the command exits."),
 )
 FAILS_WHEN_FIELDS: Final[Mapping[str, str]] = MappingProxyType({key: name for key, name, _ in _FAILS_WHEN})
-"""The field of ``FailsWhen`` for each key below ``failsWhen``."""
+"""The field of ``FailsWhen`` for each flag below ``failsWhen``."""
 
 _TAG: Final = {
     "type": "string",
@@ -380,9 +380,16 @@ _RUNS: Final = (
         InId.SPECIAL,
         _mapping(
             "The conditions under which a run counts as failed. The first that holds is the reason, in the order "
-            "`always`, `nonzeroReturn`, `producesStdout`, `producesStderr`.",
+            "`always`, `nonzeroReturn`, `outputContains`, `producesStdout`, `producesStderr`.",
             {"producesStderr": False},
             **{key: _flag(text, default=getattr(FailsWhen(), name)) for key, name, text in _FAILS_WHEN},
+            outputContains=_define(
+                "array",
+                "Fail if a captured line has one of these plain texts. The first such line is the error line.",
+                ["ERROR"],
+                items={"type": "string"},
+                maxItems=100,
+            ),
         ),
         default=FailsWhen(),
         field="fails_when",
@@ -391,6 +398,13 @@ _RUNS: Final = (
         "successExitCodes",
         InId.UNLESS_DEFAULT,
         _exit_codes("Exit codes that count like 0. The other conditions of `failsWhen` still apply.", [24]),
+        default=[],
+        overridable=True,
+    ),
+    JobKey(
+        "skipExitCodes",
+        InId.UNLESS_DEFAULT,
+        _exit_codes("Exit codes with which a run says that it had nothing to do. It counts as skipped.", [99]),
         default=[],
         overridable=True,
     ),

@@ -1,6 +1,7 @@
 """The state of a job: which of its rows still need a person. Health, alerts, pages and the gate all ask here.
 
 There is one rule. A row that went wrong stays open until a later success, confirmation or dismissal ``covers`` it.
+A run that had nothing to do covers no row. It only ``settles`` the rows of its own occurrence, and releases no hold.
 """
 
 from __future__ import annotations
@@ -9,20 +10,24 @@ import math
 import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeAlias
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import JobOptions, get_alert_policy
 from cronstable.model.policies import read_retry_policy
-from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger
+from cronstable.model.runs import Outcome, Params, RowKind, RunRecord, Trigger, had_nothing_to_do
 
 CLOSING: Final = frozenset({RowKind.SUCCESS, RowKind.CONFIRMATION, RowKind.DISMISSAL})
 FAILED: Final = frozenset({RowKind.FAILURE, RowKind.LOST, RowKind.INTERRUPTED, RowKind.UNKNOWN})
 _FAILED_OR_CLOSING: Final = FAILED | CLOSING
 _HOLDING: Final = FAILED | {RowKind.CANCELLED, RowKind.REPLACED}
 _DECIDING: Final = CLOSING | _HOLDING | {RowKind.MISSED}
+_WRONG: Final = FAILED | {RowKind.MISSED}
 REPAIRS_KEPT: Final = 20
 """How many rows of one kind for ever older times are kept, besides the one for the newest time."""
+
+_Work: TypeAlias = tuple[EpochSeconds | None, Params]
+"""The last time and the parameters of a row. All manual runs without a time stand for the same work."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +73,9 @@ def judge_job(rows: Sequence[RunRecord], *, needs_time: bool = False, holds: boo
     ``needs_time`` is as in ``covers``. ``holds``: the job has ``onlyIfLastSucceeded``.
     """
     rows = _skip_to_recovery(rows)
-    failure = _find_open((row for row in rows if row.kind in _FAILED_OR_CLOSING), needs_time=needs_time)
-    missed = _find_open(_iter_for_missed(rows), needs_time=needs_time)
+    unsettled = drop_settled(rows)
+    failure = _find_open((row for row in unsettled if row.kind in _FAILED_OR_CLOSING), needs_time=needs_time)
+    missed = _find_open(_iter_for_missed(unsettled), needs_time=needs_time)
     held = _find_open(_iter_for_hold(rows), needs_time=False) if holds else None
     return JobState(failure, missed, held)
 
@@ -81,7 +87,7 @@ def list_failed(rows: Sequence[RunRecord], *, with_missed: bool = False, needs_t
     """
     failed: list[RunRecord] = []
     failed_time = None
-    for row in rows:
+    for row in drop_settled(rows):
         if row.kind in CLOSING and covers(row, failed_time, needs_time=needs_time):
             failed = []
             failed_time = None
@@ -143,6 +149,40 @@ def covers(row: RunRecord, failed_time: EpochSeconds | None, *, needs_time: bool
 def add_failed_time(failed_time: EpochSeconds | None, failed: RunRecord) -> EpochSeconds | None:
     """Return what a success must cover after one more row has gone wrong."""
     return get_failed_time(failed) if covers(failed, failed_time, needs_time=True) else failed_time
+
+
+def may_settle(row: RunRecord) -> bool:
+    """Return True for a run that had nothing to do, and that can follow another row for the same work."""
+    if not had_nothing_to_do(row):
+        return False
+    key = row.key
+    return key.attempt > 0 or key.requested_for is not None or key.trigger is Trigger.CATCHUP
+
+
+def settles(run: RunRecord, row: RunRecord) -> bool:
+    """Return True if a run had nothing to do, and has repeated the work of an earlier row or is its real result."""
+    if had_nothing_to_do(run) and run.key.run_id == row.key.run_id:
+        return True
+    return may_settle(run) and _name_work(run) == _name_work(row) and row.finished_at <= run.order
+
+
+def drop_settled(rows: Sequence[RunRecord]) -> Sequence[RunRecord]:
+    """Return the rows without the failures and misses that a later one ``settles``. They are oldest first."""
+    if not any(map(had_nothing_to_do, rows)):
+        return rows
+    settled: set[_Work] = set()
+    kept = []
+    for row in reversed(rows):
+        if may_settle(row):
+            settled.add(_name_work(row))
+        elif row.kind in _WRONG and _name_work(row) in settled:
+            continue
+        kept.append(row)
+    return kept[::-1]
+
+
+def _name_work(row: RunRecord) -> _Work:
+    return _get_time(row), row.key.params
 
 
 def _find_open(rows: Iterable[RunRecord], *, needs_time: bool) -> RunRecord | None:
@@ -210,6 +250,33 @@ def select_deciding(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:
     rows = _skip_to_recovery(rows)
     if len(rows) == 1:
         return tuple(rows)
+    kept = _select_covering(rows)
+    if any(map(had_nothing_to_do, rows)):
+        kept += _select_for_settling(rows, kept)
+    ids = set(map(id, kept))
+    return tuple(row for row in rows if id(row) in ids)
+
+
+def _select_for_settling(rows: Sequence[RunRecord], covering: Sequence[RunRecord]) -> list[RunRecord]:
+    """Return the further rows that decide the state of a job whose runs can have nothing to do.
+
+    If a retry settles the newest failure, the failure before it counts again. So several open ones are kept.
+    """
+    unsettled = drop_settled(rows)
+    open_rows = {_name_work(row): row for row in list_failed(unsettled, with_missed=True, needs_time=True)}
+    kept = [*open_rows.values()][-REPAIRS_KEPT:]
+    kept += _select_covering(unsettled)
+    settling = [row for row in rows if may_settle(row)]
+    kept += settling[-REPAIRS_KEPT:]  # Another node may have the rows that these settle.
+    # A settled failure is among the `covering` rows, because it still holds the job.
+    by_work = {_name_work(row): row for row in settling}
+    kept += filter(None, (by_work.get(_name_work(row)) for row in covering))
+    kept.append(next(filter(had_nothing_to_do, reversed(rows))))  # It makes the next selection keep these rows too.
+    return kept
+
+
+def _select_covering(rows: Sequence[RunRecord]) -> list[RunRecord]:
+    """Return the deciding rows that no later row of their kind, and no later success, covers."""
     # By (kind, has a time, has parameters). A group begins with its latest row, and ends with its newest time.
     groups: dict[tuple[RowKind, bool, bool], list[RunRecord]] = {}
     timed_success = (RowKind.SUCCESS, True, False)
@@ -226,5 +293,4 @@ def select_deciding(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:
         elif (at or 0) > (_get_time(group[-1]) or 0):
             del group[REPAIRS_KEPT:]
             group.append(row)
-    kept = {id(row) for group in groups.values() for row in group}
-    return tuple(row for row in rows if id(row) in kept)
+    return [row for group in groups.values() for row in group]

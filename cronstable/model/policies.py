@@ -54,12 +54,13 @@ class OnLeaseLost(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class FailsWhen:
-    """The conditions under which a finished run counts as a failure."""
+    """The conditions under which a finished run counts as a failure. ``output_contains`` has plain texts."""
 
     produces_stdout: bool = False
     produces_stderr: bool = True
     nonzero_return: bool = True
     always: bool = False
+    output_contains: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

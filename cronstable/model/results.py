@@ -10,7 +10,7 @@ from typing import Final
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import ELECTION_SKIPS, Reason
-from cronstable.model.job_state import covers, get_failed_time, select_deciding
+from cronstable.model.job_state import covers, drop_settled, get_failed_time, may_settle, select_deciding
 from cronstable.model.runs import (
     LiveRun,
     Outcome,
@@ -19,12 +19,21 @@ from cronstable.model.runs import (
     RunKey,
     RunRecord,
     Trigger,
+    had_nothing_to_do,
+    is_skipped_start,
     merge_rows,
     rank_certainty,
 )
 
 OUTCOME_ORDER: Final = (Outcome.SKIPPED, Outcome.UNKNOWN, Outcome.CANCELLED, Outcome.FAILURE, Outcome.SUCCESS)
 """Of two results of one attempt, the later in this list is the true one. The claim log stores these positions."""
+
+
+def rank_outcome(outcome: Outcome, *, has_nothing_to_do: bool) -> float:
+    """Return the position in ``OUTCOME_ORDER``. A run that had nothing to do gives way only to a success."""
+    if has_nothing_to_do:
+        return OUTCOME_ORDER.index(Outcome.SUCCESS) - 0.5
+    return OUTCOME_ORDER.index(outcome)
 
 
 def stands_for(key: RunKey, work: RunKey) -> bool:
@@ -83,8 +92,9 @@ def find_result(
 ) -> RunRecord | None:
     """Return the row that says how an occurrence has ended. The occurrence is done if that row is a success.
 
-    It is the row of the last attempt, or a manual run's success that no rerun has followed. A manual run that has not
-    succeeded changes nothing. See ``select_rows`` for the arguments.
+    It is the row of the last attempt, or a manual run's success that no rerun has followed. A manual run that had
+    nothing to do takes the place of an earlier attempt that has not succeeded. Any other manual run changes nothing.
+    See ``select_rows`` for the arguments.
     """
     own = select_rows(rows, at, given, defaults)
     attempts = [row for row in own if row.key.scheduled_at is not None]
@@ -92,7 +102,18 @@ def find_result(
     for row in own:
         if row.key.scheduled_at is None and is_done(row) and last_rerun < row.finished_at:
             return row
-    return max(attempts, key=lambda row: (row.key.attempt, OUTCOME_ORDER.index(row.outcome), row.missed), default=None)
+    last = max(attempts, key=_rank_attempt, default=None)
+    if is_done(last):
+        return last
+    since = -math.inf if last is None else last.finished_at
+    for row in own:
+        if row.key.scheduled_at is None and had_nothing_to_do(row) and since < row.finished_at:
+            return row
+    return last
+
+
+def _rank_attempt(row: RunRecord) -> tuple[int, float, bool]:
+    return row.key.attempt, rank_outcome(row.outcome, has_nothing_to_do=had_nothing_to_do(row)), row.missed
 
 
 def is_rerun(key: RunKey) -> bool:
@@ -113,6 +134,11 @@ def is_done(result: RunRecord | None) -> bool:
     return result is not None and result.outcome is Outcome.SUCCESS
 
 
+def ends_work(run: RunRecord) -> bool:
+    """Return True if the work of a run needs no retry or repair after it: it has succeeded, or it ``may_settle``."""
+    return is_done(run) or may_settle(run)
+
+
 def _get_last(row: RunRecord) -> EpochSeconds:
     return row.skipped_until or row.key.nominal_time or 0
 
@@ -124,7 +150,7 @@ def drop_outranked(
 
     ``running`` is as in ``JobRuns``. With ``per_node``, each node runs the job for itself, and has its own occurrences.
     """
-    if all(row.outcome is not Outcome.SKIPPED for row in rows):
+    if not any(map(is_skipped_start, rows)):
         return rows
     ranking = _SkipRanking(rows, [run.key for _, run in running], per_node=per_node)
     return [row for row in rows if not ranking.is_outranked(row)]
@@ -145,7 +171,7 @@ class _SkipRanking:
 
     def is_outranked(self, row: RunRecord) -> bool:
         """Return True for a skip whose times another node or another row has settled."""
-        if row.outcome is not Outcome.SKIPPED:
+        if not is_skipped_start(row):
             return False
         if (first := row.key.scheduled_at) is None:
             return self._has_run and row.skip_reason == Reason.REBOOT_ALREADY_RAN
@@ -179,6 +205,7 @@ class LastRun:
 
     Both are kept apart from the history, where a series of skips would push them out.
     A run with parameters of its own, or for an older time, leaves a failure in ``judged``.
+    A run that had nothing to do is never ``judged``, and neither is a failure that it has settled.
     """
 
     run: RunRecord
@@ -191,11 +218,14 @@ class LastRun:
 
 
 def update_last_run(before: LastRun | None, rows: Iterable[RunRecord]) -> LastRun | None:
-    """Return ``before`` updated with ``rows``, which may be in any order."""
+    """Return ``before`` updated with ``rows``, which may be in any order.
+
+    A row that ``may_settle`` does not change what ``before`` has judged. With such a row, pass all rows and None.
+    """
     run = None if before is None else before.run
     judged = None if before is None else before.judged
-    for row in sorted(rows, key=lambda row: row.order):
-        if row.outcome is Outcome.SKIPPED:
+    for row in drop_settled(sorted(rows, key=lambda row: row.order)):
+        if is_skipped_start(row):
             continue
         run = _pick_later(run, row)
         failed = get_failed_time(judged) if judged is not None and judged.outcome is Outcome.FAILURE else None

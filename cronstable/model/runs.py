@@ -76,6 +76,8 @@ class RowKind(StrEnum):
     """The skip leaves the occurrence to another node, and says nothing about its result."""
     DISMISSAL = "dismissal"
     """An operator has given work up."""
+    NOTHING_TO_DO = "nothing_to_do"
+    """A run has ended with one of its job's ``skipExitCodes``. Unlike any other skip, it has started."""
     OTHER_SKIP = "other_skip"
     """Any other skip, such as one whose reason only a later release knows."""
 
@@ -90,6 +92,7 @@ _SKIP_KINDS: dict[str, RowKind] = {
     **{reason: _BY_REASON_KIND.get(kind, RowKind.OTHER_SKIP) for reason, kind in REASON_KINDS.items()},
     **{reason.value: RowKind.DROPPED for reason in _DROPS},
     Reason.DISMISSED.value: RowKind.DISMISSAL,
+    Reason.NOTHING_TO_DO.value: RowKind.NOTHING_TO_DO,
 }
 
 
@@ -201,8 +204,9 @@ class Resources:
 
 @dataclass(frozen=True, slots=True)
 class RunRecord:
-    """A finished run or a skipped occurrence. A skip has a ``skip_reason`` and no exit code.
+    """A finished run or a skipped occurrence. A skip has a ``skip_reason``.
 
+    Of the skips, only a run that had nothing to do has an exit code.
     ``stdout``, ``stderr``: the saved output (``saveLimit``) with secrets masked, None if not captured.
     ``resources``: None without ``monitorResources``. ``node``: the node that ran or skipped it, if recorded.
     ``handle``: a runner's name for the run, if known. It is None for a command.
@@ -216,6 +220,7 @@ class RunRecord:
     ``line_key``: an opaque text that identifies the command of a crontab job, whose name may pass to another line.
     ``is_silent``: the run wrote to no captured stream, so it has no log. An old row may not say that.
     ``former_name``: the name under which the row was recorded, if its job has been renamed since.
+    ``error_line``: a failed run's first line with a text of ``failsWhen.outputContains``, with secrets masked.
     """
 
     key: RunKey
@@ -242,6 +247,7 @@ class RunRecord:
     line_key: str | None = field(default=None, compare=False, repr=False)
     is_silent: bool = field(default=False, compare=False, repr=False)
     former_name: str | None = field(default=None, compare=False, repr=False)
+    error_line: str | None = field(default=None, compare=False, repr=False)
 
     @property
     def kind(self) -> RowKind:
@@ -332,6 +338,21 @@ def identify_row(record: RunRecord, own_node: str | None = None) -> RowId:
     reason = f"{record.skip_reason}/{repeat}" if repeat else (record.skip_reason or "")
     node = None if own_node is None else (record.node or own_node)
     return "", key.scheduled_at, reason, node
+
+
+def had_nothing_to_do(row: RunRecord) -> bool:
+    """Return True for a run that has ended with one of its job's ``skipExitCodes``."""
+    return row.skip_reason == Reason.NOTHING_TO_DO
+
+
+def is_skipped_start(row: RunRecord) -> bool:
+    """Return True for a skip for which nothing has run."""
+    return row.outcome is Outcome.SKIPPED and not had_nothing_to_do(row)
+
+
+def name_skip_reason(outcome: Outcome) -> str | None:
+    """Return the ``skip_reason`` of a run that has started, and has ended with this outcome."""
+    return Reason.NOTHING_TO_DO.value if outcome is Outcome.SKIPPED else None
 
 
 def is_interruption(fail_reason: str | None) -> bool:
@@ -426,6 +447,8 @@ def _explain_signal(number: str) -> str:
 
 _RULE_TEXTS = {
     "failsWhen=always": "set to always fail",
+    "failsWhen=outputContains and stdout has a match": "wrote an error to stdout",
+    "failsWhen=outputContains and stderr has a match": "wrote an error to stderr",
     "failsWhen=producesStdout and stdout is not empty": "wrote to stdout",
     "failsWhen=producesStderr and stderr is not empty": "wrote to stderr",
 }

@@ -34,7 +34,7 @@ MAX_PAST: Final = 100
 LONGEST_PAUSE: Final = 30 * DAY
 PAUSE_MARGIN: Final = 60
 """The pause lasts so many seconds beyond the time that it skips."""
-_RESULTS: Final = frozenset({Outcome.SUCCESS, Outcome.FAILURE, Outcome.CANCELLED, INTERRUPTED})
+_RESULTS: Final = frozenset({Outcome.SUCCESS, Outcome.FAILURE, Outcome.CANCELLED, INTERRUPTED, Reason.NOTHING_TO_DO})
 
 
 class PastOccurrence(Struct, frozen=True):

@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from cronstable.api import Reason
+
 MET: Final = "met"
 UNMET: Final = "unmet"
 NEEDLESS: Final = "needless"
-"""The child runs only after a failure, and the parent has succeeded."""
+"""The parent had nothing to do. Or the child runs only after a failure, and the parent has succeeded."""
 HIDDEN: Final = "hidden"
 """The caller's token does not reach the parent."""
 
@@ -30,6 +32,8 @@ def judge_parent(when: str, standing: str | None, cause: str = "") -> str:
     """Return the verdict on a parent's occurrence, from its ``standing`` and ``cause`` in the audit."""
     if standing == "done":
         return NEEDLESS if when == "failure" else MET
+    if cause == Reason.NOTHING_TO_DO:
+        return NEEDLESS
     if when == "failure" and cause in ("failure", "interrupted"):
         return MET
     return UNMET

@@ -20,6 +20,7 @@ from cronstable.api import (
     Observer,
     ObserverContext,
     Outcome,
+    RowKind,
     RunKey,
     RunRecord,
     Seconds,
@@ -82,11 +83,16 @@ def describe_run(key: RunKey, record: RunRecord | None) -> RunVariables:
     return RunVariables(
         *identity,
         exit_code=record.exit_code,
-        exit_status=0 if record.outcome is Outcome.SUCCESS else failure_status,
+        exit_status=0 if _has_ended_well(record) else failure_status,
         duration=None if record.duration is None else round(record.duration, 3),
         fail_reason=(record.fail_reason or "")[:MAX_REASON_LENGTH],
         fail_text=(record.fail_text or "")[:MAX_REASON_LENGTH],
     )
+
+
+def _has_ended_well(record: RunRecord) -> bool:
+    """Return True for a run that checks in as a success. A service would otherwise take a skipping run for late."""
+    return record.kind in (RowKind.SUCCESS, RowKind.NOTHING_TO_DO)
 
 
 @asynccontextmanager
@@ -111,14 +117,16 @@ class CheckInSender(Observer):
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
         monitor = parse_monitor(job.options.raw)
-        if monitor is None or record.outcome in (Outcome.CANCELLED, Outcome.SKIPPED):
+        if monitor is None or record.outcome is Outcome.CANCELLED:
             return
+        if record.outcome is Outcome.SKIPPED and not _has_ended_well(record):
+            return  # Nothing has started.
         run = describe_run(record.key, record)
         body = build_body(record)
         self._submit(monitor, "log", run, body)
-        if record.outcome is Outcome.SUCCESS and monitor.until_repaired:
+        if _has_ended_well(record) and monitor.until_repaired:
             self._enqueue(job.name, partial(self._send_success_if_repaired, monitor, job, record))
-        elif record.outcome is Outcome.SUCCESS:
+        elif _has_ended_well(record):
             self._submit(monitor, "success", run, b"")
         else:
             self._submit(monitor, "fail", run, body)

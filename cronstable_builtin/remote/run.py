@@ -12,6 +12,7 @@ import click
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import format_time, sanitize, show_json
+from cronstable.model.decision import Reason
 from cronstable.model.job import Json
 from cronstable.system.clock import SystemIds
 from cronstable_builtin.answers.actions import RerunsJson, StartedJson
@@ -84,7 +85,7 @@ def run_command(
     cronstable run unlock --param-from PASSPHRASE=prompt
 
     Exit code: 0 if the job started, 1 if the request fails, 2 for wrong usage. With --wait, it is also 1 if the run
-    does not succeed or the node loses track of it. --wait needs the scope `view`.
+    does not succeed or the node loses track of it. One of `skipExitCodes` gives 0. --wait needs the scope `view`.
     """
     if repair and when is None:
         raise click.UsageError("--repair needs the time of the occurrence in --scheduled-at")
@@ -174,7 +175,8 @@ def _follow_run(node: NodeClient, job: str, run_id: str | None, started: str, *,
         click.echo(f"{started}, run {run_id}; waiting for it to finish", err=True)
     run = _wait_for_run(node, job, run_id)
     _print_result(run, as_json, f"{job}: {format_result(run)}")
-    return OK if run.get("outcome") == "success" else FAILED
+    has_ended_well = run.get("outcome") == "success" or run.get("skip_reason") == Reason.NOTHING_TO_DO
+    return OK if has_ended_well else FAILED
 
 
 def _wait_for_run(node: NodeClient, job: str, run_id: str) -> RunRowJson:

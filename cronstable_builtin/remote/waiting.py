@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NotRequired, TypeAlias
 
 from cronstable.cli.terminal import format_duration, format_time, is_terminal, parse_time, sanitize
-from cronstable.model.decision import because
+from cronstable.model.decision import Reason, because
 from cronstable.model.job import Json
 from cronstable.model.printable import format_span
 from cronstable.model.runs import explain_failure
@@ -75,12 +75,18 @@ def explain_run(run: AnyRun, error: str = "") -> str:
     state = name_json_row(run)
     if state == State.OK and (detail := run.get("skip_detail")):
         return f"confirmed by {run.get('started_by')}: {detail}"
+    if run.get("skip_reason") == Reason.NOTHING_TO_DO:
+        return _explain_skipping_run(run)
     cause = explain_end(run).removeprefix(f"{state}: ")
     if cause == state:
         cause = ""
     if caller := name_caller(run.get("cancelled_by")):
         cause = f"by {caller}: {cause}" if cause else f"by {caller}"
     return f"{error} ({cause})" if error and cause else error or cause
+
+
+def _explain_skipping_run(run: AnyRun | ActiveRunJson) -> str:
+    return f"{Reason.NOTHING_TO_DO.clause} (exit {run.get('exit_code')})"
 
 
 def format_result(run: RunRowJson | ActiveRunJson) -> str:
@@ -92,6 +98,8 @@ def format_result(run: RunRowJson | ActiveRunJson) -> str:
         text += f" in {duration}"
     if reason and reason not in (outcome, state):
         text += ": " + explain_failure(str(reason)).removeprefix(f"{state}: ")
+    elif run.get("skip_reason") == Reason.NOTHING_TO_DO:
+        text += f": {_explain_skipping_run(run)}"
     return text
 
 

@@ -46,7 +46,7 @@ def add_history(
     """
     in_spans = [row for row in history if _find_overlap(row, spans) is not None]
     runs = [row for row in reversed(in_spans) if _is_run(row)]
-    skips = [row for row in in_spans if row["outcome"] == "skipped"]
+    skips = [row for row in in_spans if _is_skipped_start(row)]
 
     def place(row: AnyDecision | HistoryRow) -> tuple[int | None, str]:
         return _read_time(row["scheduled_at"]), str(row.get("node")) if per_node else ""
@@ -136,7 +136,11 @@ def _is_manual(row: AnyDecision | HistoryRow) -> bool:
 
 
 def _is_run(row: HistoryRow) -> bool:
-    return row["run_id"] is not None and row["outcome"] != "skipped"
+    return row["run_id"] is not None and not _is_skipped_start(row)
+
+
+def _is_skipped_start(row: HistoryRow) -> bool:
+    return row["outcome"] == "skipped" and row.get("skip_reason") != Reason.NOTHING_TO_DO
 
 
 def _is_about(gap: HistoryRow, decision: AnyDecision) -> bool:

@@ -27,8 +27,8 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
-from cronstable.model.results import find_interrupted, find_result, is_done, stands_for
-from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable.model.results import ends_work, find_interrupted, find_result, stands_for
+from cronstable.model.runs import RunKey, RunRecord, Trigger, is_skipped_start
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import Refused, StartRun
 from cronstable.plugin.contract.host import Host
@@ -192,7 +192,7 @@ class RepairCoordinator(RunObserver, RetryAdviser):
     def on_finished(self, job: Job, record: RunRecord) -> None:
         run_id = record.key.run_id
         is_needed = run_id in self._asked or self._loaded.stopping
-        if run_id in self._holds and is_done(record) and is_needed and not self._calls.is_here(job.name):
+        if run_id in self._holds and ends_work(record) and is_needed and not self._calls.is_here(job.name):
             self._reporting.add(run_id)
             self._tasks.start_soon(self._report, record)
 
@@ -308,7 +308,7 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         if job is None:
             return False
         later = (row for row in self._runs.get_job(job).history if row.finished_at > since)
-        return any(is_done(row) and stands_for(row.key, first) for row in later)
+        return any(ends_work(row) and stands_for(row.key, first) for row in later)
 
     async def is_done_elsewhere(self, first: RunKey, since: float) -> bool:
         if self._find_elected(first.job) is not None:
@@ -342,7 +342,7 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         for row in runs.history:
             if self._retries.end_if_done(row, is_new=False):
                 self._admissions.on_recorded(row)
-            elif row.outcome is not Outcome.SKIPPED:
+            elif not is_skipped_start(row):
                 self._retries.end_if_rerun(row.key)
         for _, run in runs.running:
             self._retries.end_if_rerun(run.key)

@@ -116,8 +116,8 @@ class ResultFinder:
         last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)
         row = find_result(rows, at)
         if row is not None and row.key.scheduled_at is None:
-            # A manual run has succeeded. The last attempt may have no row.
-            return OccurrenceEnd(OccurrenceStatus.SUCCESS, last, None)
+            # A manual run has succeeded, or had nothing to do. The last attempt may have no row.
+            return OccurrenceEnd(STATUSES[row.outcome], last, explain_skip(row) if row.skip_reason else None)
         if result is None:
             manual_run = max(select_rows(rows, at), key=lambda each: each.finished_at, default=None)
             return OccurrenceEnd(OccurrenceStatus.UNKNOWN, last, None, manual_run)

@@ -15,8 +15,8 @@ from cronstable.api import (
     LiveRun,
     Observer,
     ObserverContext,
-    Outcome,
     Resources,
+    RowKind,
     RunRecord,
     Seconds,
     Threads,
@@ -82,7 +82,8 @@ class Statsd(Observer):
     def on_finished(self, job: Job, record: RunRecord) -> None:
         target = parse_target(job.options.raw)
         if target is not None:
-            success, duration = record.outcome is Outcome.SUCCESS, record.duration or 0.0
+            success = record.kind in (RowKind.SUCCESS, RowKind.NOTHING_TO_DO)  # People alert on a 0.
+            duration = record.duration or 0.0
             datagram = encode_end(target.prefix, success=success, duration=duration, used=record.resources)
             self._submit(job.name, target, datagram)
 

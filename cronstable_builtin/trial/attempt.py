@@ -72,7 +72,7 @@ class Trial:
         variables = self.variables = build_variables(job, key, self.node, first_run_id=None, fence=None)
         # A receiver would otherwise drop the cluster's run as a duplicate of this one.
         variables["CRONSTABLE_OCCURRENCE_ID"] = make_start_id(key.run_id)
-        self._request = RunRequest(key, self._job, self._run.cancellation, variables)
+        self._request = RunRequest(key, self._job, self._run.cancellation, variables, only_shown=_list_uncaptured(job))
         self._sink = TerminalSink()
         self._observers = Observers(host.log)
         self._active = ActiveRuns(self._observers, DeferredEnds(host.clock), JobNames())
@@ -192,11 +192,11 @@ class Trial:
 
 
 def _capture_all(job: Job) -> Job:
-    """Capture both streams, so that all output is shown and masked. ``failsWhen`` still sees only the job's own."""
-    options, rule = job.options, job.options.fails_when
-    rule = replace(
-        rule,
-        produces_stdout=rule.produces_stdout and options.capture_stdout,
-        produces_stderr=rule.produces_stderr and options.capture_stderr,
-    )
-    return replace(job, options=replace(options, capture_stdout=True, capture_stderr=True, fails_when=rule))
+    """Capture both streams, so that all output is shown and masked."""
+    return replace(job, options=replace(job.options, capture_stdout=True, capture_stderr=True))
+
+
+def _list_uncaptured(job: Job) -> frozenset[str]:
+    """Return the streams that a daemon would not capture, and so would not judge."""
+    is_captured = {"stdout": job.options.capture_stdout, "stderr": job.options.capture_stderr}
+    return frozenset(stream for stream in is_captured if not is_captured[stream])

@@ -23,6 +23,7 @@ from cronstable.cli.subcommand import INTERRUPTED
 from cronstable.cli.terminal import format_duration, format_time, sanitize
 from cronstable.config.validation.accounts import find_account
 from cronstable.engine.runs.prepare import select_inherited
+from cronstable.model.decision import because
 from cronstable.model.definition import definitions
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
@@ -180,7 +181,7 @@ def _execute(trial: Trial, job: Job, *, has_default_path: bool) -> int:
         _show_verdict(job, record, has_default_path=has_default_path)
     if trial.is_interrupted:
         return INTERRUPTED
-    return OK if record.outcome is Outcome.SUCCESS else FAILED
+    return OK if record.outcome in (Outcome.SUCCESS, Outcome.SKIPPED) else FAILED
 
 
 def _check_lacking(job: Job, lacking: Set[str], *, dry_run: bool) -> None:
@@ -312,8 +313,12 @@ def _describe_work(job: Job, mask: Callable[[str], str]) -> dict[str, str]:
 def _show_verdict(job: Job, record: RunRecord, *, has_default_path: bool) -> None:
     state = name_record(record)
     reason = f": {record.fail_text}" if record.fail_text not in (None, state) else ""
+    if record.skip_reason is not None:
+        reason = f": {because(record.skip_reason)} (exit {record.exit_code})"
     took = f" in {duration}" if (duration := format_duration(record.duration)) else ""
     print(sanitize(f"{job.name}: {state}{took}{reason}"), file=sys.stderr)
+    if record.error_line:
+        print(sanitize(f"error: {record.error_line}"), file=sys.stderr)
     if "producesStderr" in (record.fail_reason or ""):
         print("hint: to let only the exit code count, write `failsWhen: {producesStderr: false}`", file=sys.stderr)
     elif record.exit_code == 127 and record.started_at is not None and job.runner is None:

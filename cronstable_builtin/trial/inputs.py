@@ -30,7 +30,9 @@ from cronstable.system.share_reads import ShareReads
 from cronstable_builtin.remote.start_options import check_range, choose_occurrence
 from cronstable_builtin.remote.time_of_day import parse_moment
 
-_RUN_KEYS: Final = frozenset({"environment", "inheritEnvironment", "params", "memoryLimit", "successExitCodes"})
+_RUN_KEYS: Final = frozenset(
+    {"environment", "inheritEnvironment", "params", "memoryLimit", "successExitCodes", "skipExitCodes"}
+)
 """The keys that affect an attempt, apart from those with a field in ``JobOptions`` and the runner's."""
 _LOCAL_KEYS: Final = frozenset({"env_file", "workingDirectory", "user", "group", "memoryLimit"})
 

@@ -90,6 +90,12 @@ _CHECKS: Final = (
         "set `captureStdout: true`",
     ),
     _Check(
+        "failsWhen.outputContains",
+        lambda job: job.options.fails_when.output_contains and not job.options.capture_stdout,
+        "on stdout, which is not captured",
+        "set `captureStdout: true`",
+    ),
+    _Check(
         "failsWhen.producesStderr",
         lambda job: job.options.fails_when.produces_stderr and not job.options.capture_stderr,
         "while stderr is not captured",

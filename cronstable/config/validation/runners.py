@@ -12,6 +12,7 @@ from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.problems import LookupProblem, classify_read_error
 from cronstable.config.schema import fill_defaults
 from cronstable.config.shell_text import hint_at_home
+from cronstable.config.validation.run_results import has_exit_codes
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import JobOptions, Json
@@ -44,6 +45,7 @@ def parse_runner(
     problems = [Problem((name,), f"the job also has `{other}`", hint="keep only one of them") for other in others]
     problems += _check_process_keys(backend, job, options)
     problems += _check_ignored_keys(backend, job, options)
+    problems += _check_skip_codes(backend, job, builder)
     problems += _check_options(backend, options)
     problems += check_secrets(section, builder.job_rule.props[name], (name,), builder.environ, builder.watched)
     problems += _check_config_files(name, section, builder)
@@ -100,6 +102,13 @@ def _check_ignored_keys(backend: RunnerBackend, job: Mapping[str, Json], options
             value = value.get(key) if isinstance(value, Mapping) else None
         if value not in (None, []) and dotted not in options.overridden:
             yield Problem(path, f"has no effect with `{backend.name}`", Severity.ADVISORY, hint=hint)
+
+
+def _check_skip_codes(backend: RunnerBackend, job: Mapping[str, Json], builder: OptionsBuilder) -> Iterator[Problem]:
+    is_own_key = "jobs[].skipExitCodes" not in builder.plugins.overridden
+    if job.get("skipExitCodes") and is_own_key and not has_exit_codes(backend):
+        hint = "remove it, and let the work succeed when it has nothing to do"
+        yield Problem(("skipExitCodes",), f"needs exit codes, and `{backend.name}` has none", hint=hint)
 
 
 def _say_where_secrets_go(backend: RunnerBackend) -> str:

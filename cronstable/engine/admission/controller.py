@@ -31,7 +31,7 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import REASON_KINDS, SILENT_SKIPS, Decision, Reason, ReasonKind, Verdict
 from cronstable.model.job import Job
 from cronstable.model.policies import ConcurrencyPolicy
-from cronstable.model.runs import MAX_LABEL, LiveRun, Outcome, RunKey, RunRecord, Trigger
+from cronstable.model.runs import MAX_LABEL, LiveRun, RunKey, RunRecord, Trigger, is_skipped_start
 from cronstable.system.wakeup import Wakeup
 
 STORE_CHECK_INTERVAL: Final = 2
@@ -423,7 +423,7 @@ class AdmissionController(RunObserver):
 
     def on_recorded(self, record: RunRecord) -> None:
         job, at = record.key.job, record.key.nominal_time
-        if record.outcome is Outcome.SKIPPED:
+        if is_skipped_start(record):
             self.logged.send_back(ActiveAttempt(job, at, record.key.attempt))
         if at is None or not self.statuses.results.tracks(job):
             return

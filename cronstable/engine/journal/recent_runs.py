@@ -13,10 +13,10 @@ from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock
 from cronstable.model.daily_counts import Day
 from cronstable.model.job_names import Moves
-from cronstable.model.job_state import select_deciding
+from cronstable.model.job_state import may_settle, select_deciding
 from cronstable.model.output import discard_output, measure_output
 from cronstable.model.results import LastRun, update_last_run
-from cronstable.model.runs import Outcome, RunRecord, identify_row, merge_rows
+from cronstable.model.runs import RunRecord, identify_row, is_skipped_start, merge_rows
 
 HISTORY_LENGTH = 20
 """The number of finished runs and skips that are kept in memory per job."""
@@ -79,7 +79,7 @@ class RecentRuns:
         job = record.key.job
         if self._latest_skip is not None and self._latest_skip[0] is record:
             return self._latest_skip[1]
-        if record.outcome is not Outcome.SKIPPED:
+        if not is_skipped_start(record):
             return 1
         own = self._get_own_node(job)
         key = identify_row(record, own)
@@ -95,7 +95,7 @@ class RecentRuns:
         """Add a row to the history of its job."""
         self._latest_skip = None
         count = self.count_new(record)
-        if record.outcome is Outcome.SKIPPED:
+        if is_skipped_start(record):
             self._latest_skip = (record, count)
         for (owned,) in self._loaded.names.group(record.key.job, [record]).values():
             self._add(owned, count)
@@ -106,7 +106,8 @@ class RecentRuns:
         now = self._clock.now()
         history = self._history.get(job, ())
         last_order = history[-1].order if history else 0.0
-        if count == record.occurrences and last_order <= record.order <= now.wall:
+        is_newest = count == record.occurrences and last_order <= record.order <= now.wall
+        if is_newest and not may_settle(record):
             # The row replaces no other and sorts last, so it needs no merge.
             self._set_history(job, (*self._older.get(job, ()), *history, record))
             self._set_last_run(job, update_last_run(self._last.get(job), [record]))

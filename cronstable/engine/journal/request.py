@@ -80,7 +80,7 @@ class RunRequest(Struct, frozen=True):
     """A run to execute.
 
     ``variables`` override every other source of environment variables. For a retry, ``first_run_id`` is the run id of
-    attempt 0.
+    attempt 0. ``only_shown`` has the streams that are captured only to be shown. ``failsWhen`` does not see them.
     """
 
     key: RunKey
@@ -88,6 +88,7 @@ class RunRequest(Struct, frozen=True):
     cancellation: Cancellation = field(default_factory=Cancellation)
     variables: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     first_run_id: str | None = None
+    only_shown: frozenset[str] = frozenset()
 
     def to_start_request(self) -> StartRequest:
         """Return the run as its runner sees it."""

@@ -24,7 +24,7 @@ from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job, get_alert_policy
 from cronstable.model.output import discard_output
 from cronstable.model.printable import format_names
-from cronstable.model.runs import Outcome, RunRecord, Trigger
+from cronstable.model.runs import Outcome, RunRecord, Trigger, is_skipped_start
 from cronstable.plugin.contract.notifier import HealthChange, Report
 
 NAMED_RUNS: Final = 10
@@ -57,7 +57,7 @@ class UnstoredRuns(RunObserver):
         would_be_caught_up = trigger is Trigger.SCHEDULE and has_checkpoint(job)
         if trigger is not Trigger.RETRY and not would_be_caught_up:
             return
-        if not (record.outcome is Outcome.SKIPPED or record.interrupted or self._claims.uses_log_for(job)):
+        if not (is_skipped_start(record) or record.interrupted or self._claims.uses_log_for(job)):
             self._last[job.name, trigger] = discard_output(record)
 
     def load(self) -> None:

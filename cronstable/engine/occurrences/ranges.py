@@ -12,7 +12,7 @@ from cronstable.cron.counting import count_occurrences
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
-from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable.model.runs import RunKey, RunRecord, Trigger, is_skipped_start
 
 
 class TimeRange(Struct, frozen=True, order=True, gc=False):
@@ -136,7 +136,7 @@ def read_past(
     """Combine a job's history rows, its runs without a row, and the times that this daemon has handled."""
     known = list(handled)
     on_time = list(handled)
-    for key in (*running, *(row.key for row in rows if row.outcome is not Outcome.SKIPPED)):
+    for key in (*running, *(row.key for row in rows if not is_skipped_start(row))):
         if key.scheduled_at is not None:
             known.append(TimeRange.of(key.scheduled_at))
             if key.trigger is Trigger.SCHEDULE:
@@ -144,7 +144,7 @@ def read_past(
     starts = sorted(each.after + 1 for each in on_time)
     for row in rows:
         at, until = row.key.scheduled_at, row.skipped_until
-        if row.outcome is not Outcome.SKIPPED or at is None:
+        if not is_skipped_start(row) or at is None:
             continue
         # A fast clock writes gap rows about times to come. Each ends at the first start inside it, or is ignored.
         if until and row.skip_reason != Reason.FATE_UNKNOWN:

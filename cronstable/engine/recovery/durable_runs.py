@@ -182,7 +182,8 @@ class DurableRuns(RunObserver):
         try:
             with run.scope:
                 record = await work()
-                run.is_instant = record.outcome is Outcome.SUCCESS and anyio.current_time() < run.stays_until
+                has_ended_well = record.outcome in (Outcome.SUCCESS, Outcome.SKIPPED)
+                run.is_instant = has_ended_well and anyio.current_time() < run.stays_until
                 run.stays_until = -math.inf
                 run.scope.deadline = math.inf
                 # Only this daemon knows why the run was cancelled. Another would take its end for a failure.

@@ -36,6 +36,7 @@ from cronstable.engine.retry.sequences import RetrySequences
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason
 from cronstable.model.job import Job
+from cronstable.model.job_state import may_settle
 from cronstable.model.policies import read_retry_policy
 from cronstable.model.results import is_rerun, stands_for
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RowKind, RunKey, RunRecord, Trigger
@@ -206,7 +207,7 @@ class RetryManager(RunObserver):
             self.on_admitted(job, key)
         if not self._is_member(key):
             return self._advisers.retries.has_retry(key.run_id) and record.outcome is Outcome.FAILURE
-        if record.outcome is Outcome.SUCCESS:
+        if record.outcome is Outcome.SUCCESS or self._settles_sequence(record):
             self._sequences.apply(name, Succeeded(key))
         elif record.outcome is not Outcome.FAILURE or self._is_outdated(key):
             self._sequences.apply(name, RunDropped(key))
@@ -216,6 +217,11 @@ class RetryManager(RunObserver):
             self._sequences.fail(name, record)
             return self._is_waiting(name) and self._keep_or_pass_on(job)
         return False
+
+    def _settles_sequence(self, run: RunRecord) -> bool:
+        """Return True if a run has repeated the work of its job's sequence, and had nothing to do."""
+        sequence = self._sequences.get(run.key.job)
+        return sequence is not None and may_settle(run) and stands_for(run.key, sequence.first)
 
     def _is_outdated(self, key: RunKey) -> bool:
         """Return True for a late start that is older than another run of its job, unless an operator asked for it."""

@@ -344,6 +344,9 @@ class Launcher:
             self._log.warning("job %s: failed: %s (run %s)", name, record.fail_text, run, extra=about_result(record))
         elif record.outcome is Outcome.UNKNOWN:
             self._log.warning("job %s: %s (run %s)", name, record.fail_text, run, extra=about_result(record))
+        elif record.kind is RowKind.NOTHING_TO_DO:
+            text = f"skipped ({record.skip_reason}): exit {record.exit_code}"
+            self._log.info("job %s: %s (run %s)", name, text, run, extra=about_result(record))
         else:
             self._log.info(
                 "job %s: %s in %.3f s (run %s)",

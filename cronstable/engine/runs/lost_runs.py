@@ -19,6 +19,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.runs.launcher import Adoption, Launcher
 from cronstable.engine.runs.remote_run import RemoteRun, RemoteRuns
+from cronstable.engine.runs.rules.outcome import is_failed_by_text
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, Outcome, RowKind, RunKey, RunRecord
@@ -77,6 +78,8 @@ class LostRuns(RunObserver):
                 self._polled.pop(next(iter(self._polled))).cancel()
             scope = self._polled[row.key] = anyio.CancelScope(deadline=deadline)
             self._tasks.start_soon(self._poll, run, row, scope)
+        elif is_failed_by_text(row):
+            return  # Without the output, another daemon that follows the run would take it for a success.
         elif run.runner.supports_discard:
             self._tasks.start_soon(self._discard_output, run, row)
 

@@ -16,12 +16,13 @@ from msgspec import Struct
 from cronstable.engine.journal.capture import LineBatch, LineSink, StreamCapture, format_prefix
 from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.masking import SecretReader
-from cronstable.engine.runs.rules.outcome import find_fail_reason
+from cronstable.engine.runs.rules.outcome import choose_outcome, find_fail_reason
+from cronstable.engine.runs.rules.output_search import OutputSearch
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.log_fields import about_run
 from cronstable.model.output import WITHHELD, needs_raw_output
 from cronstable.model.printable import format_count
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import Outcome, RunRecord, name_skip_reason
 from cronstable.plugin.contract.runner import RunEnd, Runner
 
 MAX_SLEEP: Final[Seconds] = 60.0
@@ -65,6 +66,8 @@ class RunSupervisor:
         capture = partial(StreamCapture, options.save_limit, options.max_line_length)
         self._captures = {stream: capture(self._mask.apply) for stream in streams}
         self._unmasked = {stream: capture(self._mask.params.apply) for stream in streams if needs_raw_output(options)}
+        texts = options.fails_when.output_contains
+        self._search = OutputSearch(texts) if texts else None
         self._lines = 0
         self._only_notice: str | None = None  # the stream to which only the host has written
         self._drawing: set[str] = set()  # the streams that have redrawn a line
@@ -104,14 +107,18 @@ class RunSupervisor:
         return end
 
     def judge(self, end: RunEnd, detail: str | None = None) -> RunVerdict:
-        """Apply the job's ``failsWhen``. ``detail`` is added to the reason, and always fails the run."""
+        """Apply ``failsWhen`` and ``skipExitCodes``. ``detail`` is added to the reason, and always fails the run."""
         produced = {stream for stream, capture in self._captures.items() if capture.produced}
+        produced -= self._request.only_shown
         if self._options.is_stdout_implied:
             produced.discard("stdout")  # It is captured only for a log store, which must fail no job.
         if self._only_notice is not None:
             produced.discard(self._only_notice)
-        reason = end.failure or find_fail_reason(self._options, end.exit_code, produced, detail)
-        outcome = Outcome.SUCCESS if reason is None else Outcome.FAILURE
+        matching = None if self._search is None else self._search.stream
+        reason = end.failure or find_fail_reason(
+            self._options, end.exit_code, produced, detail, matching_stream=matching
+        )
+        outcome = choose_outcome(self._options, end.exit_code, reason)
         return RunVerdict(outcome, end.exit_code, reason, end.retry_after)
 
     def make_record(self, result: RunVerdict, started: Instant | None, ended: Instant | None = None) -> RunRecord:
@@ -126,9 +133,11 @@ class RunSupervisor:
             unmasked = capture.text()
             if unmasked != texts[stream]:
                 raw_output.append((stream, unmasked))
+        error_line = self._format_matching_line() if result.outcome is Outcome.FAILURE else None
         # Free the lines now. The traceback of a cancelled timer keeps this object until the next garbage collection.
         self._captures = {}
         self._unmasked = {}
+        self._search = None
         return RunRecord(
             key=self._request.key,
             outcome=result.outcome,
@@ -137,12 +146,20 @@ class RunSupervisor:
             finished_at=ended.wall,
             duration=None if started is None else ended.boot - started.boot,
             fail_reason=result.reason,
+            skip_reason=name_skip_reason(result.outcome),
             stdout=texts.get("stdout"),
             stderr=texts.get("stderr"),
             retry_after=result.retry_after,
             raw_output=tuple(raw_output),
             is_silent=not self._lines,
+            error_line=error_line,
         )
+
+    def _format_matching_line(self) -> str | None:
+        """Return the first line with a text of ``outputContains``, unless the mask may lack one of its secrets."""
+        if self._search is None or self._mask.unreadable:
+            return None
+        return self._search.format_line(self._mask.apply)
 
     # -- ending the run -----------------------------------------------------------------------------------------------
 
@@ -177,6 +194,8 @@ class RunSupervisor:
     async def _write(self, stream: str, data: bytes) -> None:
         if stream in self._captures:
             await self._mask.refresh()
+            if self._search is not None and stream not in self._request.only_shown:
+                self._search.feed(stream, data)
             self._forward(stream, self._captures[stream].feed(data))
             self._draw(stream)
             if stream in self._unmasked:

@@ -115,7 +115,7 @@ def judge_newest(parent: Past, until: EpochSeconds) -> Series | None:
 def _inherit(skipped: Series, ancestors: Sequence[Series]) -> Series:
     """Judge a skipped child whose ``ancestors`` are done, left out or unknown."""
     for each in ancestors:
-        if each.cause == DISMISSED:
+        if each.cause in (DISMISSED, Reason.NOTHING_TO_DO):
             return replace(skipped, standing=Standing.LEFT_OUT, left_out_with=each)
     if skipped.standing is not Standing.LEFT_OUT:
         return replace(skipped, blocked_by=next(filter(is_repairable, ancestors), None))

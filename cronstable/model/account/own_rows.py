@@ -110,6 +110,8 @@ def _decide(history: Past, rows: Sequence[RunRecord], at: EpochSeconds) -> Serie
     result = find_result(own, at, defaults=defaults)
     if is_done(result):
         return Series(name, Standing.DONE, Outcome.SUCCESS.value, at, at, row=result)
+    if result is not None and result.kind is RowKind.NOTHING_TO_DO:
+        return Series(name, Standing.LEFT_OUT, name_cause(result), at, at, row=result)
     if dismissal := _find_dismissal(rows, result):
         return Series(name, Standing.LEFT_OUT, DISMISSED, at, at, row=dismissal)
     if result is None:

@@ -108,6 +108,10 @@ def _explain_skip(row: RunRecord, series: Series) -> str:
         if is_forgotten(row):
             return f"{State.MAY_HAVE_RUN}: {row.skip_detail}"
         return f"{State.MAY_HAVE_RUN}: a node was lost"
+    if row.kind is RowKind.NOTHING_TO_DO:
+        return f"skipped: {Reason.NOTHING_TO_DO.clause} (exit {row.exit_code})"
+    if (root := series.left_out_with) is not None and root.cause == Reason.NOTHING_TO_DO:
+        return f"skipped: {explain_needless_child(root.job)}"
     if row.skip_reason == Reason.PAUSED and row.skip_detail:
         return row.skip_detail
     why = because(row.skip_reason or "", row.skip_detail)
@@ -119,6 +123,11 @@ def _explain_skip(row: RunRecord, series: Series) -> str:
     if row.missed or is_owed_drop:
         return f"missed: {why}"
     return f"skipped: {why}" if series.blocked_by is None else f"blocked: {why}"
+
+
+def explain_needless_child(ancestor: str) -> str:
+    """Say why a child is skipped after a run of ``ancestor`` with one of its ``skipExitCodes``."""
+    return f"{ancestor} had nothing to do"
 
 
 def _name_blocker(why: str, root: Series) -> str:

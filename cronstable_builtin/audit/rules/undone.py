@@ -17,11 +17,12 @@ from cronstable.model.account import NO_HISTORY, RULED_OUT, JobHistory, Series, 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
-from cronstable.model.results import is_done
+from cronstable.model.job_state import CLOSING
+from cronstable.model.results import ends_work
 from cronstable.model.runs import RowKind, RunRecord
 
 _UNSETTLED: Final = (Standing.NOT_DONE, Standing.UNKNOWN)
-_HARMLESS: Final = (RowKind.SUCCESS, RowKind.CONFIRMATION, RowKind.LEFT_OUT, RowKind.NOT_HERE, RowKind.DISMISSAL)
+_HARMLESS: Final = CLOSING | {RowKind.LEFT_OUT, RowKind.NOT_HERE, RowKind.NOTHING_TO_DO}
 
 
 def may_leave_undone(row: RunRecord) -> bool:
@@ -113,11 +114,11 @@ def _may_be_owed(row: RunRecord) -> bool:
 
 
 def is_repair(row: RunRecord) -> bool:
-    """Return True if a row dismisses occurrences, or is a success that can follow another row for its time."""
+    """Return True if a row dismisses occurrences, or ends their work and can follow another row for its time."""
     is_further_try = row.key.attempt > 0 or row.key.requested_for is not None
     if row.key.nominal_time is None:
         return False
-    return row.kind is RowKind.DISMISSAL or (is_done(row) and is_further_try)
+    return row.kind is RowKind.DISMISSAL or (ends_work(row) and is_further_try)
 
 
 def select_settling(repairs: Iterable[RunRecord], stored: Sequence[RunRecord]) -> Iterator[RunRecord]:

@@ -14,7 +14,7 @@ from cronstable.engine.journal.rules.row_order import order_stored
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import ELECTION_SKIPS
-from cronstable.model.job_state import judge_job, select_deciding
+from cronstable.model.job_state import drop_settled, judge_job, select_deciding
 from cronstable.model.results import LastRun, drop_outranked, update_last_run
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, merge_rows
 
@@ -110,12 +110,14 @@ def _find_recovery(rows: Sequence[RunRecord], last: LastRun | None) -> RunRecord
 
 
 def _select_streak(
-    failures: Iterable[float], rows: Iterable[RunRecord], success: RunRecord | None, now: float = math.inf
+    failures: Iterable[float], rows: Sequence[RunRecord], success: RunRecord | None, now: float = math.inf
 ) -> list[float]:
     """Return the sorted end times of the failures after ``success``. A future time without a row is dropped."""
     orders = {row.finished_at: row.order for row in rows if row.outcome is Outcome.FAILURE}
+    settled = orders.keys() - {row.finished_at for row in drop_settled(rows) if row.outcome is Outcome.FAILURE}
+    unsettled = (at for at in failures if at not in settled)
     since = -math.inf if success is None else success.order
-    dated = sorted((orders.get(at, at), at) for at in failures if at in orders or at <= now)
+    dated = sorted((orders.get(at, at), at) for at in unsettled if at in orders or at <= now)
     return [at for order, at in dated if order > since][-MAX_STREAK:]
 
 

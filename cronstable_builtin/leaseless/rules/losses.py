@@ -11,7 +11,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, span, subtract
 from cronstable.engine.retry.rules.decisions import ends_sequence
 from cronstable.model.cluster_view import PeerStatus, PeerView
-from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger, is_skipped_start
 from cronstable_builtin.leaseless.rules.messages import JobAnswer, OpenWork, OrphanedRun, WorkAnswer
 
 RANGES_KEPT: Final = 24
@@ -66,7 +66,7 @@ def is_over(orphan: OrphanedRun, rows: Iterable[RunRecord], running: Iterable[Ru
     for row in rows:
         if ends_sequence(row, key, since):
             return True
-        if row.outcome is not Outcome.SKIPPED and row.order >= since:
+        if not is_skipped_start(row) and row.order >= since:
             runs.append(row.key)
     return any(run.scheduled_at == key.scheduled_at and run.attempt > key.attempt for run in runs)
 

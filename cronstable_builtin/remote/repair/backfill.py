@@ -47,7 +47,7 @@ STOPPED: Final = -1
 """The result for a job whose backfill has ended early. No later job is begun."""
 
 _STYLES: Final = {Step.SUCCEEDED: GOOD, Step.FAILED: BAD}
-_ENDS: Final = (Step.SUCCEEDED, Step.FAILED, Step.FORGOTTEN)
+_ENDS: Final = (Step.SUCCEEDED, Step.SKIPPED, Step.FAILED, Step.FORGOTTEN)
 
 
 class _Options(Struct, frozen=True):
@@ -303,6 +303,8 @@ def _execute(job: str, backfill: Backfill, todo: Sequence[EpochSeconds], zone: t
     finally:
         steps = list(ends.values())
         counts = [f"{steps.count(Step.SUCCEEDED)} ok", f"{steps.count(Step.FAILED)} failed"]
+        if Step.SKIPPED in steps:
+            counts.append(f"{steps.count(Step.SKIPPED)} skipped")
         if Step.FORGOTTEN in steps:
             counts.append(f"{steps.count(Step.FORGOTTEN)} not repeated")
         verdict = f"{job}: {', '.join(counts)}, {len(todo) - len(ends)} left"

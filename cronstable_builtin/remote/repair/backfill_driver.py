@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decision import Reason
 from cronstable.model.job import Json
 from cronstable_builtin.answers.actions import DrainedJson, StartedJson
 from cronstable_builtin.answers.jobs import JobJson
@@ -52,6 +53,8 @@ class Step(Enum):
     STARTED = auto()
     WAITING = auto()
     SUCCEEDED = auto()
+    SKIPPED = auto()
+    """Its run had nothing to do."""
     FAILED = auto()
     FORGOTTEN = auto()
     """An earlier backfill has run it, and the history has dropped the result."""
@@ -236,6 +239,8 @@ class Backfill:
             text = f"no node knows the result of run {flight.run_id}; `cronstable rerun --scheduled-at` repeats it"
             return self._end(Event(at, Step.FAILED, text))
         run = tracker.get_latest(at) or run
+        if run.row.get("skip_reason") == Reason.NOTHING_TO_DO:
+            return self._end(Event(at, Step.SKIPPED, _describe(run)))
         if tracker.expects_retry(at, now):
             return Event(at, Step.WAITING, f"{_describe(run)}; waiting for a retry")
         if flight.is_own:

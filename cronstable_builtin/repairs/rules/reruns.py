@@ -14,7 +14,7 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
 from cronstable.model.policies import ConcurrencyPolicy
-from cronstable.model.results import is_done
+from cronstable.model.results import ends_work
 from cronstable.model.runs import RunRecord
 
 MAX_RERUNS: Final = 200
@@ -132,7 +132,7 @@ def select_trusted(history: JobHistory, undone: Sequence[Series]) -> list[RunRec
     def is_undone(row: RunRecord) -> bool:
         return any(each.first <= (row.key.nominal_time or 0) <= each.last for each in undone)
 
-    return [row for row in history.rows if is_done(row) or is_undone(row)]
+    return [row for row in history.rows if ends_work(row) or is_undone(row)]
 
 
 def explain_foreign_retry(due: float) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from cronstable.api import Day, HostSnapshot, Instant, LastRun, Outcome, RunRecord
+from cronstable.api import Day, HostSnapshot, Instant, LastRun, Outcome, RowKind, RunRecord
 from cronstable_builtin.answers.trends import ActivityRunJson
 from cronstable_builtin.web.documents.encoding import dumps, format_time
 
@@ -62,7 +62,7 @@ class ActivityDocument:
 
 
 def _encode_entry(name: str, inputs: _Inputs, now: Instant) -> _Entry:
-    runs = [row for row in inputs.rows if row.outcome is not Outcome.SKIPPED]
+    runs = [row for row in inputs.rows if row.outcome is not Outcome.SKIPPED or row.kind is RowKind.NOTHING_TO_DO]
     if not runs and inputs.last is not None:
         runs = [inputs.last.run]  # Skips have pushed the last real run out of the history.
     shown = runs if inputs.limit is None else runs[-inputs.limit :]

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.api import HostSnapshot, Reason, RunKey, Trigger, is_missed
+from cronstable.api import HostSnapshot, Reason, RowKind, RunKey, Trigger, is_missed
 from cronstable_builtin.answers.cluster import HandoverItemJson, HandoverJson
 from cronstable_builtin.web.documents.cluster_runs import get_job_runs
 from cronstable_builtin.web.documents.encoding import format_time
@@ -70,7 +70,7 @@ def _iter_occurrences(snapshot: HostSnapshot) -> Iterator[_Occurrence]:
             if _is_late(run.key):
                 yield _Occurrence(run.key.scheduled_at or 0, name, node, Reason.CATCH_UP.value, count=1)
         for row in runs.history:
-            if row.skip_reason:
+            if row.skip_reason and row.kind is not RowKind.NOTHING_TO_DO:
                 reason = row.skip_reason
                 is_listed = reason in SKIP_REASONS
             else:

@@ -61,7 +61,7 @@ class RunFilter(Struct, frozen=True):
 
     def accepts_row(self, row: RunRecord) -> bool:
         """Like ``accepts``, for a finished run or a skip."""
-        if row.outcome is Outcome.SKIPPED and row.key.scheduled_at is not None:
+        if _is_skipped_start(row) and row.key.scheduled_at is not None:
             # The row of an outage is written when the outage is over.
             began: float = row.key.scheduled_at
             ended: float = row.skipped_until or row.key.scheduled_at
@@ -197,9 +197,13 @@ class RunListDocument:
         }
 
 
+def _is_skipped_start(row: RunRecord) -> bool:
+    return row.outcome is Outcome.SKIPPED and row.kind is not RowKind.NOTHING_TO_DO
+
+
 def _find_first_rival(row: RunRecord) -> int:
     """Return the earliest time at which a row may have ended that takes the place of this one."""
-    if row.outcome is Outcome.SKIPPED:
+    if _is_skipped_start(row):
         if row.key.scheduled_at:
             return row.key.scheduled_at
         return 0 if row.skip_reason == Reason.REBOOT_ALREADY_RAN else int(row.finished_at)

@@ -22,6 +22,7 @@ from cronstable_builtin.web.endpoints.run_lookup import (
     describe_line,
     find_newest_run,
     find_origin,
+    find_run,
     get_start,
     list_renamed_runs,
     parse_run,
@@ -56,7 +57,10 @@ _SEARCH = (
 
 
 class _OpenedRun(Struct, frozen=True):
-    """The run that a request names, and its output. ``log`` is None if the job has no run."""
+    """The run that a request names, and its output. ``log`` is None if the job has no run.
+
+    ``error_line`` is that of the run's row. The log may lack that line, or be gone.
+    """
 
     job: str
     run: str
@@ -64,6 +68,7 @@ class _OpenedRun(Struct, frozen=True):
     log: RunLog | None
     hint: str | None
     problem: str | None
+    error_line: str | None = None
 
 
 class LogPageEndpoints:
@@ -89,11 +94,13 @@ class LogPageEndpoints:
         if not run:
             facts = _describe_run("", node=None, started_at=None)
             return _OpenedRun(job.name, run, facts, log=None, hint=logs.explain(job.name), problem=problem)
-        ran_on, started_at = await find_origin(self._context, snapshot, job, run, node)
+        ran_on, entry = await find_run(self._context, snapshot, job, run, node)
+        started_at = None if entry is None else entry.started_at
+        error_line = entry.error_line if isinstance(entry, RunRecord) else None
         log = await logs.open(job.name, run, ran_on, saved=saved)
         hint = _join_hints(log.hint, logs.explain(job.name))
         facts = _describe_run(run, ran_on, started_at or log.started_at)
-        return _OpenedRun(job.name, run, facts, log, hint, log.problem)
+        return _OpenedRun(job.name, run, facts, log, hint, log.problem, error_line)
 
     @get("/jobs/{name}/logs/page", "Get a page of the output of a run", LogPageJson, 400, 404, 503, query=_PAGE)
     async def _get_page(self, request: web.Request) -> web.Response:
@@ -114,7 +121,7 @@ class LogPageEndpoints:
                 after = max(0, log.total - last)
             try:
                 await page.fill(log, after or 0)
-                if last is not None and (error_line := await log.read_error_line()):
+                if last is not None and (error_line := opened.error_line or await log.read_error_line()):
                     body["error_line"] = error_line
             except OSError as error:
                 body["detail"] = str(error)

@@ -212,7 +212,8 @@ class PeriodEndpoints:
 
 async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str, str]:
     """Return the error lines of the first failures whose output is at hand, by run id."""
-    errors: dict[str, str] = {}
+    errors = {row.key.run_id: row.error_line for row in failures if row.error_line}
+    unread = [row for row in failures if not row.error_line]
 
     async def read(row: RunRecord) -> None:
         with suppress(OSError):
@@ -221,7 +222,7 @@ async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str
 
     with anyio.move_on_after(ERROR_TIMEOUT):
         async with anyio.create_task_group() as tasks:
-            for row in failures[:ERRORS_READ]:
+            for row in unread[:ERRORS_READ]:
                 tasks.start_soon(read, row)
     return errors
 

@@ -110,6 +110,14 @@ async def find_origin(
     context: ApiContext, snapshot: HostSnapshot, job: Job, run: str, wanted: str | None
 ) -> tuple[str | None, float | None]:
     """Return the node and the start of a run, if they are known. Fail with 404 if it did not run on ``wanted``."""
+    node, entry = await find_run(context, snapshot, job, run, wanted)
+    return node, None if entry is None else entry.started_at
+
+
+async def find_run(
+    context: ApiContext, snapshot: HostSnapshot, job: Job, run: str, wanted: str | None
+) -> tuple[str | None, LiveRun | RunRecord | None]:
+    """Like ``find_origin``, but return the active run or its row in place of the start."""
     if not run:
         return wanted, None
     known = _list_in_memory(snapshot, job)
@@ -120,7 +128,7 @@ async def find_origin(
             node = name or snapshot.node_name
             if wanted not in (None, node):
                 fail(404, f"the run {run!r} ran on {node}, not on {wanted}")
-            return node, entry.started_at
+            return node, entry
     return wanted, None
 
 

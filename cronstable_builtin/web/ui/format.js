@@ -193,6 +193,8 @@ const FAIL_REASONS = [
   [/launch failed: /, "could not start"],
   [/^failsWhen=producesStderr/, "wrote to stderr"],
   [/^failsWhen=producesStdout/, "wrote to stdout"],
+  [/^failsWhen=outputContains and stdout/, "wrote an error to stdout"],
+  [/^failsWhen=outputContains and stderr/, "wrote an error to stderr"],
   [/^failsWhen=always/, "set to always fail"],
 ];
 
@@ -205,6 +207,7 @@ function isRunnerFailure({ handle, outcome, fail_reason: reason }) {
 export function formatExit(run) {
   const [code, reason] = [run.exit_code ?? null, run.fail_reason ?? ""];
   const state = getRunState(run);
+  if (run.skip_reason === "nothing-to-do") return `${state} (exit ${code})`;
   if (state !== "ok" && state !== "failed") return state;
   if (reason.startsWith("used more than")) return "out of memory";
   if (code === -100) {

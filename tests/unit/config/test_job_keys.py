@@ -46,6 +46,7 @@ PROPERTIES = {
     "starting_deadline": ("startingDeadlineSeconds", None, 60, 60.0),
     "catch_up_jitter": ("catchupJitterSeconds", 0.0, 5, 5.0),
     "success_exit_codes": ("successExitCodes", frozenset({0}), [24], frozenset({0, 24})),
+    "skip_exit_codes": ("skipExitCodes", frozenset(), [99], frozenset({99})),
     "only_if_last_succeeded": ("onlyIfLastSucceeded", False, True, True),
     "on_lease_lost": ("onLeaseLost", OnLeaseLost.CONTINUE, "kill", OnLeaseLost.KILL),
     "rerun_unfinished": ("onUnfinishedClaim", False, "rerun", True),

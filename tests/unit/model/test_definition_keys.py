@@ -26,7 +26,8 @@ command concurrencyPolicy concurrencyScope description docker.command docker.con
 docker.host docker.hostname docker.image docker.init docker.mem_limit docker.network_mode docker.networks
 docker.pids_limit docker.project docker.pull_policy docker.service docker.tls.ca docker.tls.cert docker.user
 docker.volumes docker.volumes_from docker.working_dir enabled env_file except executionTimeout failsWhen.always
-failsWhen.nonzeroReturn failsWhen.producesStderr failsWhen.producesStdout group http.contentType http.expectedStatus
+failsWhen.nonzeroReturn failsWhen.outputContains failsWhen.producesStderr failsWhen.producesStdout group
+http.contentType http.expectedStatus
 http.headers.*.fromEnvVar http.headers.*.fromFile http.keepAlive http.method http.proxyFromEnvironment
 http.quoteIdempotencyKey http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout http.tls.ca http.tls.cert
 http.url.fromEnvVar http.url.fromFile importedFrom.crontab importedFrom.crontabChecksum importedFrom.host
@@ -53,7 +54,7 @@ report.webhook.maskSecrets report.webhook.method report.webhook.proxyFromEnviron
 report.webhook.signature.secret.fromEnvVar report.webhook.signature.secret.fromFile report.webhook.timeout
 report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule schedule.at schedule.cron schedule.dayMatch
 schedule.dayOfMonth schedule.dayOfWeek schedule.every schedule.from schedule.hour schedule.minute schedule.month
-schedule.second schedule.until schedule.year shell sla.lateAfterSeconds sla.maxRuntimeSeconds
+schedule.second schedule.until schedule.year shell skipExitCodes sla.lateAfterSeconds sla.maxRuntimeSeconds
 sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds ssh.command ssh.configFile ssh.deploymentId ssh.hosts ssh.lostAfter
 startingDeadlineSeconds statsd.host statsd.port statsd.prefix streamPrefix successExitCodes tags timezone user utc
 workingDirectory
@@ -98,6 +99,8 @@ def masked(path: tuple[str, ...], value: Json) -> bool:
     options: dict[str, Any] = {"raw": nested(path, value)}
     if path[0] in fields:
         options = {fields[path[0]]: value}
+    elif path[:2] == ("failsWhen", "outputContains"):
+        options = {"fails_when": FailsWhen(output_contains=("word",))}
     elif path[0] == "failsWhen":
         names = {"producesStdout": "produces_stdout", "producesStderr": "produces_stderr"}
         field = {**names, "nonzeroReturn": "nonzero_return", "always": "always"}[path[1]]

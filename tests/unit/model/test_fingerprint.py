@@ -114,6 +114,8 @@ CHANGES: dict[str, Job] = {
     "successExitCodes": job(raw={"successExitCodes": [24]}),
     "exceptExitCodes": job(raw={"onFailure": {"retry": {"maximumRetries": 0, "exceptExitCodes": [2]}}}),
     "onlyIfLastSucceeded": job(raw={"onlyIfLastSucceeded": True}),
+    "skipExitCodes": job(raw={"skipExitCodes": [24]}),
+    "outputContains": job(fails_when=FailsWhen(output_contains=("ERROR",))),
     "failsWhen": job(fails_when=FailsWhen(always=True)),
     "onFailure": job(raw={"onFailure": {"report": {"shell": {"command": "x"}}}}),
     "retry": job(raw={"onFailure": {"retry": {"maximumRetries": 1}}}),

@@ -13,12 +13,14 @@ from types import MappingProxyType
 from typing import Final
 
 from cronstable.engine.admission.rules.elsewhere import STORE_UNAVAILABLE, RunsElsewhere, Sighting, explain_overlap
+from cronstable.engine.admission.rules.needless import find_idle_ancestor
 from cronstable.engine.admission.rules.occupancy import Occupancy
 from cronstable.engine.admission.rules.statuses import ParentStatusTracker
 from cronstable.engine.admission.rules.view import View
 from cronstable.engine.admission.rules.waiter import PoolQueue, Topic, Waiter, match_parents
 from cronstable.engine.claims.values import NOTE_POLL_INTERVAL
 from cronstable.engine.scope import is_every_node
+from cronstable.model.account.series import explain_needless_child
 from cronstable.model.admission import (
     MAX_REASON_LENGTH,
     MAX_WAITING,
@@ -470,10 +472,16 @@ class AdmissionQueue:
                 )
             if answer.verdict is Verdict.SKIP:
                 reason = Reason.MISSED_BY_RULE if answer.missed else Reason.NOT_ADMITTED
+                if not answer.missed and (ancestor := self._find_idle_ancestor(request.job, view)):
+                    return _explain(Verdict.SKIP, reason, explain_needless_child(ancestor))
                 return _explain(Verdict.SKIP, reason, answer.reason)
             if answer.verdict is Verdict.DEFER and wait is None:
                 wait = replace(answer, reason=answer.reason[:MAX_REASON_LENGTH])
         return ADMITTED if wait is None else wait
+
+    def _find_idle_ancestor(self, job: Job, view: View) -> str | None:
+        parents = [view.awaited[name] for name in view.applied.scope.parents if name in view.awaited]
+        return find_idle_ancestor(job.name, parents, self.statuses.results, self.rules, self.jobs)
 
     def _hold(self, waiter: Waiter, wait: Admission, reads: set[Topic], now: float) -> None:
         waiter.has_waited = True

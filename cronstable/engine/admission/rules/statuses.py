@@ -9,7 +9,7 @@ from cronstable.engine.claims.values import OccurrenceResult, ResultTracker
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.results import find_result, select_rows
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import Outcome, RunRecord, had_nothing_to_do
 
 STATUSES: Final[Mapping[Outcome, OccurrenceStatus]] = {
     Outcome.SUCCESS: OccurrenceStatus.SUCCESS,
@@ -87,4 +87,4 @@ def read_result(rows: Iterable[RunRecord], at: EpochSeconds) -> OccurrenceResult
     if (found := find_result(own, at)) is None:
         return None
     last = max((row.key.attempt for row in own if row.key.scheduled_at is not None), default=0)
-    return OccurrenceResult(found.outcome, last, found.missed)
+    return OccurrenceResult(found.outcome, last, found.missed, had_nothing_to_do(found))

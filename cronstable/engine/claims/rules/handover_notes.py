@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct, ValidationError, convert, field, to_builtins
 
 from cronstable.model.clock import Seconds
-from cronstable.model.runs import Outcome, RowKind, RunKey, RunRecord, classify_row
+from cronstable.model.runs import Outcome, RowKind, RunKey, RunRecord, classify_row, name_skip_reason
 
 VERSION: Final = 1
 MAX_REASON_LENGTH: Final = 200
@@ -39,7 +39,14 @@ class RunResult(Struct, frozen=True, array_like=True):
     def make_record(self, key: RunKey) -> RunRecord:
         """Return the history row of the run ``key``."""
         return RunRecord(
-            key, self.outcome, self.exit_code, self.started_at, self.finished_at, self.duration, self.fail_reason
+            key,
+            self.outcome,
+            self.exit_code,
+            self.started_at,
+            self.finished_at,
+            self.duration,
+            self.fail_reason,
+            skip_reason=name_skip_reason(self.outcome),
         )
 
 

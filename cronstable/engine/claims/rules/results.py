@@ -14,7 +14,7 @@ from cronstable.model.admission import MAX_WAITING_PER_JOB
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason, is_missed
 from cronstable.model.job import Json
-from cronstable.model.results import OUTCOME_ORDER
+from cronstable.model.results import OUTCOME_ORDER, rank_outcome
 from cronstable.model.runs import Outcome
 
 RESULT_BYTES: Final = 32 * 1024
@@ -26,6 +26,8 @@ _NOT_SKIPS: Final = (Reason.STARTED_UNCLAIMED, Reason.CLAIMED_NOT_STARTED)
 """The reasons of logged skips whose occurrence may have run."""
 _MISSED: Final = len(OUTCOME_ORDER)
 """The number of a second entry for a skip that counts as missed. Release 2.2 ignores it."""
+_NOTHING_TO_DO: Final = _MISSED + 1
+"""The number of a second entry for a run that had nothing to do. Release 2.9 ignores it."""
 
 
 class OccurrenceResult(Struct, frozen=True):
@@ -34,11 +36,12 @@ class OccurrenceResult(Struct, frozen=True):
     outcome: Outcome
     attempt: int = 0
     is_missed: bool = False
+    has_nothing_to_do: bool = False
 
     @property
-    def rank(self) -> tuple[int, int, bool]:
+    def rank(self) -> tuple[int, float, bool]:
         """Orders the results of one occurrence. Only the skip of a rerun has a higher attempt than a run."""
-        return self.attempt, OUTCOME_ORDER.index(self.outcome), self.is_missed
+        return self.attempt, rank_outcome(self.outcome, has_nothing_to_do=self.has_nothing_to_do), self.is_missed
 
 
 class ResultTracker:
@@ -76,8 +79,11 @@ class ResultTracker:
         return self._by_job.get(job, {}).get(at)
 
     def has_succeeded(self, claim: OpenClaim) -> bool:
-        """Return True if the run of a claim is known to have succeeded, although its end is not logged."""
-        return self.get(claim.job, claim.at) == OccurrenceResult(Outcome.SUCCESS, claim.attempt)
+        """Return True if the run of a claim has succeeded or had nothing to do, although its end is not logged."""
+        result = self.get(claim.job, claim.at)
+        if result is None or result.attempt != claim.attempt:
+            return False
+        return result.outcome is Outcome.SUCCESS or result.has_nothing_to_do
 
     def add(self, job: str, at: EpochSeconds, result: OccurrenceResult) -> bool:
         """Merge a result. Return True if it is new or outranks the known one."""
@@ -117,8 +123,10 @@ class ResultTracker:
                 is_skip = decision.state is OccurrenceState.SKIPPED and decision.reason not in _NOT_SKIPS
                 if is_skip and not decision.attempt and job in self._claimed:
                     found.append((job, at, OccurrenceResult(Outcome.SKIPPED, 0, is_missed(decision.reason))))
-        claims = ((ledger.open[run], end) for run, end in ended.items() if run in ledger.open)
-        found += [(claim.job, claim.at, OccurrenceResult(end.outcome, claim.attempt)) for claim, end in claims]
+        for run, end in ended.items():
+            if (claim := ledger.open.get(run)) is not None:
+                result = OccurrenceResult(end.outcome, claim.attempt, has_nothing_to_do=end.outcome is Outcome.SKIPPED)
+                found.append((claim.job, claim.at, result))
         return [(job, at) for job, at, result in found if self.add(job, at, result)]
 
     def plan_changes(self, ledger: Ledger) -> dict[str, Json]:
@@ -150,7 +158,8 @@ class ResultTracker:
         results = sorted(self._by_job.get(job, {}).items())[-MAX_WAITING_PER_JOB:]
         rows: list[Json] = [[at, OUTCOME_ORDER.index(result.outcome), result.attempt] for at, result in results]
         missed: list[Json] = [[at, _MISSED, result.attempt] for at, result in results if result.is_missed]
-        return (rows + missed) or None
+        idle: list[Json] = [[at, _NOTHING_TO_DO, each.attempt] for at, each in results if each.has_nothing_to_do]
+        return (rows + missed + idle) or None
 
 
 def _decode(ledger: Ledger, job: str) -> list[tuple[EpochSeconds, OccurrenceResult]]:
@@ -159,6 +168,8 @@ def _decode(ledger: Ledger, job: str) -> list[tuple[EpochSeconds, OccurrenceResu
     for at, code, attempt in rows:
         if code == _MISSED:
             results.append((at, OccurrenceResult(Outcome.SKIPPED, attempt, is_missed=True)))
+        elif code == _NOTHING_TO_DO:
+            results.append((at, OccurrenceResult(Outcome.SKIPPED, attempt, has_nothing_to_do=True)))
         elif 0 <= code < len(OUTCOME_ORDER):
             results.append((at, OccurrenceResult(OUTCOME_ORDER[code], attempt)))
     return results

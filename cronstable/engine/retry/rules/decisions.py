@@ -22,7 +22,7 @@ from cronstable.engine.retry.rules.records import (
 )
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.policies import MIN_DEFERRAL, RetryPolicy
-from cronstable.model.results import is_done, stands_for
+from cronstable.model.results import ends_work, stands_for
 from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger, find_own_exit_code
 
@@ -195,7 +195,7 @@ def _is_superseded(planned: PlannedAttempt, runs: Sequence[RunRecord], current: 
 def ends_sequence(run: RunRecord, first: RunKey, since: float) -> bool:
     """Return True if ``run`` or ``first`` is manual, and ``run`` has done the work of ``first`` after ``since``."""
     is_manual = None in (run.key.scheduled_at, first.scheduled_at) and run.key.trigger is not Trigger.REBOOT
-    return is_manual and is_done(run) and run.finished_at > since and stands_for(run.key, first)
+    return is_manual and ends_work(run) and run.finished_at > since and stands_for(run.key, first)
 
 
 def _must_wait(planned: PlannedAttempt, facts: JobFacts) -> bool:

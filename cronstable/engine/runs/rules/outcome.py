@@ -13,33 +13,56 @@ from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord
 
 STOP_EXIT_CODES: Final = frozenset({-2, -3, -15, 128 + 2, 128 + 3, 128 + 15})
 """The exit codes of a process that a stop signal has ended, and of a shell whose command it has ended."""
+_TEXT_RULE: Final = "failsWhen=outputContains"
 
 
 def find_fail_reason(
-    options: JobOptions, exit_code: int, streams: Container[str], detail: str | None = None
+    options: JobOptions,
+    exit_code: int,
+    streams: Container[str],
+    detail: str | None = None,
+    *,
+    matching_stream: str | None = None,
 ) -> str | None:
-    """Return the first ``failsWhen`` rule that matches as a failure reason, or None if the run succeeded.
+    """Return the first ``failsWhen`` rule that matches as a failure reason, or None if none does.
 
     ``streams`` names the captured streams to which the run wrote a line, even if that line was discarded.
     ``detail`` describes a failed launch or a timeout. It is added to the reason and always makes the run a failure.
+    ``matching_stream`` is the stream that has a text of ``outputContains``.
     """
-    reason = _match_rules(options, exit_code, streams)
+    reason = _match_rules(options, exit_code, streams, matching_stream)
     if detail is None:
         return reason
     return detail if reason is None else f"{reason} ({detail})"
 
 
-def _match_rules(options: JobOptions, exit_code: int, streams: Container[str]) -> str | None:
+def _match_rules(
+    options: JobOptions, exit_code: int, streams: Container[str], matching_stream: str | None
+) -> str | None:
     rule = options.fails_when
     if rule.always:
         return "failsWhen=always"
-    if rule.nonzero_return and exit_code not in options.success_exit_codes:
+    if rule.nonzero_return and exit_code not in options.success_exit_codes | options.skip_exit_codes:
         return f"failsWhen=nonzeroReturn and retcode={exit_code}"
+    if matching_stream is not None:
+        return f"{_TEXT_RULE} and {matching_stream} has a match"
     if rule.produces_stdout and "stdout" in streams:
         return "failsWhen=producesStdout and stdout is not empty"
     if rule.produces_stderr and "stderr" in streams:
         return "failsWhen=producesStderr and stderr is not empty"
     return None
+
+
+def choose_outcome(options: JobOptions, exit_code: int, fail_reason: str | None) -> Outcome:
+    """Return the outcome of a run that has ended by itself. One of ``skipExitCodes`` excuses no other failure."""
+    if fail_reason is not None:
+        return Outcome.FAILURE
+    return Outcome.SKIPPED if exit_code in options.skip_exit_codes else Outcome.SUCCESS
+
+
+def is_failed_by_text(record: RunRecord) -> bool:
+    """Return True if ``outputContains`` is the rule that has failed a run."""
+    return (record.fail_reason or "").startswith(_TEXT_RULE)
 
 
 def mark_interruption(job: Job, record: RunRecord, *, stopping: bool) -> RunRecord:

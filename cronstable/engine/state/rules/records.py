@@ -130,6 +130,7 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
         "lineKey": record.line_key,
         "silent": record.is_silent or None,
         "formerName": record.former_name,
+        "errorLine": record.error_line,
     }
     if used is not None:
         row["resources"] = {
@@ -180,11 +181,12 @@ class _StoredRun(Struct, rename="camel"):
     line_key: str | None = None
     silent: bool | None = None
     former_name: str | None = None
+    error_line: str | None = None
 
 
 _LENIENT: Final = (
     "runId", "failReason", "skipReason", "skipDetail", "resources", "node", "handle", "startedBy", "cancelledBy",
-    "paramValues", "lineKey", "silent", "formerName", "date", "zone",
+    "paramValues", "lineKey", "silent", "formerName", "date", "zone", "errorLine",
 )  # fmt: skip
 
 
@@ -227,6 +229,7 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
         line_key=run.line_key,
         is_silent=bool(run.silent),
         former_name=run.former_name,
+        error_line=run.error_line,
     )
 
 

@@ -34,7 +34,8 @@ function describeResult(job) {
     return `${job.running_on ? "last run: " : ""}${formatExit(failure)}, ${at}`;
   }
   const run = getLastRun(job);
-  if (!run || run.skip_reason || job.running_on) return null;
+  const hasRun = run && (!run.skip_reason || run.skip_reason === "nothing-to-do");
+  if (!hasRun || job.running_on) return null;
   return `last run: ${formatExit(run)}, ${formatAge(getRowTime(run))}`;
 }
 
