@@ -250,6 +250,37 @@ def test_ssh_answers_alike_on_each_linux(linux, shared, tmp_path):
     check_answers(Daemon(tmp_path, may_fork=True), shared, "ssh", linux.targets.section)
 
 
+@pytest.mark.release
+@pytest.mark.parametrize("key", ["docker", "kubernetesJob"])
+def test_a_container_can_say_error_or_nothing_to_do(key, shared, tmp_path, request):
+    check_own_verdicts(Daemon(tmp_path, may_fork=True), shared, key, request.getfixturevalue(key))
+
+
+def test_a_command_can_say_error_or_nothing_to_do(shared, tmp_path, command):
+    check_own_verdicts(Daemon(tmp_path, may_fork=True), shared, "command", command)
+
+
+@pytest.mark.rotate("linux")
+def test_a_script_over_ssh_can_say_error_or_nothing_to_do(linux, shared, tmp_path):
+    linux.add_target()
+    check_own_verdicts(Daemon(tmp_path, may_fork=True), shared, "ssh", linux.targets.section)
+
+
+def check_own_verdicts(daemon, shared, key, make_section):
+    script = "seq 5000; printf 'an ERR'; sleep 0.3; echo 'OR: shop 7'; seq 5000"
+    with daemon:
+        daemon.start({"jobs": [], "state": {"path": "state"}})
+        failing = Trial(daemon, shared / "error", key, make_section, "")
+        failing.start(script, captureStdout=True, saveLimit=10, failsWhen={"outputContains": ["ERROR"]})
+        row = failing.wait_for_row()
+        assert (row["outcome"], row["exit_code"], row["fail_text"]) == ("failure", 0, "wrote an error to stdout")
+        assert daemon.request("GET", "/jobs/error/logs/page?last=1")[1]["error_line"] == "an ERROR: shop 7"
+        skipping = Trial(daemon, shared / "idle", key, make_section, "")
+        skipping.start("exit 99", skipExitCodes=[99])
+        row = skipping.wait_for_row()
+        assert (row["outcome"], row["exit_code"], row["skip_reason"]) == ("skipped", 99, "nothing-to-do")
+
+
 def check_answers(daemon, shared, key, make_section):
     expected, answers = read_table()[key], dict.fromkeys(QUESTIONS, NOT_ASKED)
     with daemon:

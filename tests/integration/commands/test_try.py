@@ -53,6 +53,9 @@ TABLE = {
     "uncaptured-stderr": ("echo no >&2", {"captureStderr": False}, "success"),
     "stdout": ("echo no", {"captureStdout": True, "failsWhen": {"producesStdout": True}}, "failure"),
     "uncaptured-stdout": ("echo no", {"failsWhen": {"producesStdout": True}}, "success"),
+    "text": ("echo an ERROR", {"captureStdout": True, "failsWhen": {"outputContains": ["ERROR"]}}, "failure"),
+    "uncaptured-text": ("echo an ERROR", {"failsWhen": {"outputContains": ["ERROR"]}}, "success"),
+    "nothing-to-do": ("exit 99", {"skipExitCodes": [99]}, "skipped"),
     "timeout": ("sleep 600", {"executionTimeout": 2}, "failure"),
     "memory": ("x=$(seq 3000000); sleep 600", {"memoryLimit": "8MiB"}, "failure"),
     "no-terminal": ("! [ -t 0 -o -t 1 ] && ! read line", {}, "success"),
@@ -116,10 +119,12 @@ def test_a_daemon_gives_each_job_the_same_verdict_and_variables(tmp_path, monkey
     output = subprocess.check_output(command, cwd=tmp_path, stderr=subprocess.STDOUT, text=True, timeout=DEADLINE)
     for name, (_, _, outcome) in TABLE.items():
         reason = f": {explain_failure(rows[name]['fail_reason'])}" if rows[name]["fail_reason"] else ""
+        if outcome == "skipped":
+            reason = ": it had nothing to do (exit 99)"
         assert rows[name]["outcome"] == outcome, name
-        word = {"success": "ok", "failure": "failed"}[outcome]
+        word = {"success": "ok", "failure": "failed", "skipped": "skipped"}[outcome]
         assert re.search(rf"^{name}: {word}( in [^:]+)?{re.escape(reason)}$", output, re.MULTILINE), output
-        assert f"\n{name} exits with {int(outcome != 'success')}\n" in output
+        assert f"\n{name} exits with {int(outcome == 'failure')}\n" in output
         found = take_variables(out / name)
         if name != "no-directory":
             assert all(found.pop(key) != expected[name].pop(key) for key in IDS)
