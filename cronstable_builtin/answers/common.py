@@ -4,6 +4,8 @@ from typing import TYPE_CHECKING, Annotated, Any, NotRequired, TypedDict
 
 from msgspec import Meta
 
+from cronstable_builtin.answers.refusals import CodedJson
+
 if TYPE_CHECKING:
     from cronstable.api import Json
 else:
@@ -47,7 +49,7 @@ class FindingJson(TypedDict):
     message: str
 
 
-class RefusalJson(TypedDict, total=False):
+class RefusalJson(CodedJson, total=False):
     admission: Annotated[
         str,
         one_of("wait", "skip"),

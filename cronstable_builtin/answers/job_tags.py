@@ -7,6 +7,10 @@ from fnmatch import fnmatchcase
 class NoMatchError(Exception):
     """A tag or a pattern selects no job. An empty selection would mean all jobs to the callers."""
 
+    def __init__(self, message: str, pattern: str | None = None) -> None:
+        super().__init__(message)
+        self.pattern = pattern
+
 
 def select_tagged(
     tags_by_job: Mapping[str, Collection[str]], tags: Sequence[str], patterns: Sequence[str]
@@ -28,6 +32,6 @@ def select_tagged(
         else:
             found = {name for name in tagged if fnmatchcase(name, pattern)}
         if not found:
-            raise NoMatchError(f"no job with the tag {' or '.join(map(repr, tags))} matches {pattern[:200]!r}")
+            raise NoMatchError(f"no job with the tag {' or '.join(map(repr, tags))} matches {pattern[:200]!r}", pattern)
         chosen |= found
     return [name for name in tagged if name in chosen]

@@ -21,6 +21,7 @@ from cronstable.model.job_state import JobState
 from cronstable.model.runs import MAX_LABEL
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories
 from cronstable.plugin.contract.commands import CommandOutcome, DismissOccurrences, Done, NoSuchJob, Refused
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.audit.rules.dismissals import MAX_REASON, explain_nothing_undone, make_closing_row, make_row
 from cronstable_builtin.audit.rules.undone import recall
 from cronstable_builtin.audit.undone import UndoneList
@@ -84,7 +85,7 @@ class Dismissing:
         except TimeoutError:
             return Refused(f"{nothing}, because the daemon is too busy to read the history", temporary=True)
         if not (histories := self._select_histories(found, command.node)):
-            return Refused(f"{nothing}, because {_explain_no_runs(command)}")
+            return Refused(f"{nothing}, because {_explain_no_runs(command)}", code=Code.WRONG_NODE)
         problems = histories[0].problems
         last = min(command.last, int(self._clock.now().wall))
         if problems and self._state.configured and (self._state.shared or not self._state.is_open):
@@ -100,7 +101,9 @@ class Dismissing:
         why = explain_nothing_undone(command.job, judged)
         if (incident := self._judge(job, None).incident) is not None and incident.key.scheduled_at is None:
             why += f"; to close the job's failure, use `cronstable dismiss {shlex.quote(job.name)} --reason WHY`"
-        return Refused(f"{nothing}, because {why}{self._point_to_leader()}")
+        if advice := self._point_to_leader():
+            return Refused(f"{nothing}, because {why}{advice}", code=Code.WRONG_NODE)
+        return Refused(f"{nothing}, because {why}")
 
     def _select_histories(self, histories: Sequence[JobHistory], node: str | None) -> list[JobHistory]:
         """Return the histories of ``node``, or of all nodes for None, in the order in which to search them."""
@@ -131,7 +134,7 @@ class Dismissing:
             return job
         nodes = self._runs.get_job(job).nodes
         if command.node not in (None, self._loaded.node, *nodes):
-            return Refused(f"nothing is dismissed, because {_explain_no_runs(command)}")
+            return Refused(f"nothing is dismissed, because {_explain_no_runs(command)}", code=Code.WRONG_NODE)
         failing = [name for name in nodes if self._judge(job, name).incident is not None]
         node = command.node if command.node in nodes else min(failing, key=self._rank, default=None)
         if referral := self._refer_to(node):
@@ -139,7 +142,7 @@ class Dismissing:
         incident = self._judge(job, node).incident
         last = self._runs.get_job(job, node).last
         if incident is None and (advice := self._point_to_leader()):
-            return Refused(f"nothing is dismissed, because no failure is known{advice}")
+            return Refused(f"nothing is dismissed, because no failure is known{advice}", code=Code.WRONG_NODE)
         # A blocked occurrence is no incident of the job's own rows.
         listed = [each for each in self._undone.list_own(job.name) if each.last > self._undone.get_owed_until(job.name)]
         closed = next(iter(listed), None) if incident is None else judge_row(incident)

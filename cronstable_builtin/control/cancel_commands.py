@@ -28,6 +28,7 @@ from cronstable_builtin.cluster_view.runs.store_feed import StoreFeed
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
 from cronstable_builtin.control.cancellable_work import CancellableWork
 from cronstable_builtin.control.rules.cancelling import AskCancel, AskWork, CancelAnswers, Doubt, Work, may_start_again
+from cronstable_builtin.repairs.refusing import refuse
 
 ANSWER_TIMEOUT: Final[Seconds] = 4.0
 LOG_TIMEOUT: Final[Seconds] = 2.0
@@ -119,7 +120,7 @@ class CancelCommands:
         if await self._may_have_unread_retry(job):
             found.doubts.append(Doubt(self._replica.node, UNREAD_RETRY, has_run=False))
             is_unsure = True
-        return Refused(found.explain_refusal(self._replica.node, is_unsure=is_unsure), temporary=is_unsure)
+        return refuse(found.explain_refusal(self._replica.node, is_unsure=is_unsure), temporary=is_unsure)
 
     def _list_repeating(self, name: str) -> set[str]:
         """Return the nodes with a run of the job whose work a restart may start again."""

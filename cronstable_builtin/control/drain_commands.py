@@ -16,14 +16,15 @@ from cronstable.model.clock import Seconds
 from cronstable.model.cluster_view import ClusterView
 from cronstable.plugin.contract.commands import CommandOutcome, Done, Drain, Refused, Undrain
 from cronstable.plugin.contract.system import Ids
+from cronstable_builtin.answers.refusals import Code, advise_force
 from cronstable_builtin.cluster_view.rules.node_status import NodeStatus
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_builtin.repairs.refusing import refuse
 
 ASK_TIMEOUT: Final[Seconds] = 8.0
 """How long other candidates have to answer. They look for requests every 5 seconds."""
 SUCCESSOR_TIMEOUT: Final[Seconds] = 12.0
 CHECK_INTERVAL: Final[Seconds] = 0.1
-_FORCE: Final = "force the drain to leave the cluster without a leader"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -74,9 +75,11 @@ class DrainCommands:
 
     def _refuse(self) -> Refused | None:
         if not self._cluster.elects:
-            return Refused("this node takes part in no election, so there is no leadership to hand over")
+            return Refused(
+                "this node takes part in no election, so there is no leadership to hand over", code=Code.WRONG_NODE
+            )
         if self._loaded.stopping:
-            return Refused("the daemon is stopping")
+            return Refused("the daemon is stopping", code=Code.WRONG_NODE)
         if (view := self._cluster.view()) is None:
             return Refused("the election is not running", temporary=True)
         if not self._cluster.can_drain:
@@ -107,7 +110,7 @@ class DrainCommands:
             if not stays_drained:
                 self._cluster.set_drained(False)
         if not stays_drained:
-            return Refused(f"no other node took over as the leader, so this node stays a candidate; {_FORCE}")
+            return _refuse_without_successor("no other node took over as the leader, so this node stays a candidate")
         return Done(message=self._describe())
 
     async def _withdraw(self) -> None:
@@ -121,8 +124,8 @@ class DrainCommands:
     async def _find_candidate(self) -> Refused | None:
         """Return a refusal unless another node may lead. Without a transport, return None to try the handover."""
         if (before := self._cluster.view()) is None or not before.quorate:
-            text = f"the election's store does not answer, so it is unknown whether another node can lead; {_FORCE}"
-            return Refused(text, temporary=True)
+            cause = "the election's store does not answer, so it is unknown whether another node can lead"
+            return _refuse_without_successor(cause, temporary=True)
         if self._status_exchange.find_transport() is None:
             return None
         key, expiries = self._ids.token(6), {_get_expiry(before)}
@@ -137,7 +140,7 @@ class DrainCommands:
         with self._status_exchange.ask(key):
             if await self._status_exchange.wait_until(is_answered, ASK_TIMEOUT, CHECK_INTERVAL):
                 return None
-        return Refused(f"this node is the last candidate: no other node that can lead has answered; {_FORCE}")
+        return _refuse_without_successor("this node is the last candidate: no other node that can lead has answered")
 
     def has_other_leader(self) -> bool:
         """Return True if another process is known to lead."""
@@ -160,3 +163,8 @@ class DrainCommands:
 
 def _get_expiry(view: ClusterView | None) -> float | None:
     return None if view is None or view.lease is None else view.lease.expiry
+
+
+def _refuse_without_successor(cause: str, *, temporary: bool = False) -> Refused:
+    advice = "force the drain to leave the cluster without a leader"
+    return refuse(advise_force(Code.NO_SUCCESSOR, cause, advice), temporary=temporary)

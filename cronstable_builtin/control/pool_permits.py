@@ -15,8 +15,10 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.commands import Refused
+from cronstable_builtin.answers.refusals import Code, advise_force
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_builtin.repairs.refusing import refuse
 
 _FORCE: Final = "force the start to run it anyway"
 
@@ -71,8 +73,8 @@ class PoolPermits:
             try:
                 permit = None if attempt.is_forced else await self._calls.wait(run_id, attempt.job.name, PoolPermit)
             except OSError as error:
-                text = f"not started: only the leader knows whether the job's pool has room, and {error}; {_FORCE}"
-                return Refused(text, temporary=True, admission="wait")
+                cause = f"not started: only the leader knows whether the job's pool has room, and {error}"
+                return refuse(advise_force(Code.NOT_ADMITTED, cause, _FORCE), temporary=True, admission="wait")
         if attempt.is_forced:
             return attempt
         if permit is None or permit.refusal is None:
@@ -80,8 +82,10 @@ class PoolPermits:
             permit = self._ask(attempt, is_elsewhere=False)
         if permit.refusal is None:
             return attempt
-        remedy = f"try again later, or {_FORCE}" if permit.may_pass else _FORCE
-        return Refused(f"not started: {permit.refusal}; {remedy}", admission="wait" if permit.may_pass else "skip")
+        cause = f"not started: {permit.refusal}"
+        if permit.may_pass:
+            return refuse(advise_force(Code.MUST_WAIT, cause, f"try again later, or {_FORCE}"), admission="wait")
+        return refuse(advise_force(Code.NOT_ADMITTED, cause, _FORCE), admission="skip")
 
     def release(self, run_id: str) -> None:
         """Release the permit of a run that has ended or will not start."""

@@ -25,7 +25,7 @@ from cronstable.system.text_files import read_leniently
 from cronstable.system.tls.trust import UNKNOWN_ISSUER, describe_cas, load_system_cas
 from cronstable_builtin.answers.common import Answer, ErrorJson
 from cronstable_builtin.answers.runs import RunRowJson, RunsJson
-from cronstable_builtin.remote.refusals import is_about_node, read_job, reword
+from cronstable_builtin.remote.refusals import is_about_node, read_job, read_refusal, word_refusal
 
 if TYPE_CHECKING:
     from cronstable_builtin.answers.events import LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
@@ -70,6 +70,15 @@ class ErrorResponse(NodeError):
         super().__init__(message)
         self.status = status
         self.document = document
+        self.refusal = read_refusal(str(document.get("error", "")), document)
+
+
+class UnknownJobs(click.ClickException):
+    """A command has found that these typed names or patterns select no job."""
+
+    def __init__(self, message: str, names: Sequence[str]) -> None:
+        super().__init__(message)
+        self.names = names
 
 
 class ConnectionLost(NodeError):
@@ -287,8 +296,8 @@ class NodeClient:
             raise ErrorResponse(f"{self.label}: {refusal}", status, document)
         if status != http.HTTPStatus.OK:
             refusal = str(document.get("error", f"status {status}"))
-            message = reword(refusal, read_job(path))
-            if is_about_node(status, refusal):
+            message = word_refusal(refusal, document, read_job(path))
+            if is_about_node(status, refusal, document):
                 message = f"{self.label}: {message}"
             if status == http.HTTPStatus.UNAUTHORIZED:
                 if self.proxy_login:

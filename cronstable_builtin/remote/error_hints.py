@@ -8,14 +8,17 @@ from __future__ import annotations
 import fnmatch
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from datetime import UTC
+from functools import partial
 
 import click
 
 from cronstable.cli.job_names import suggest_job
-from cronstable.cli.terminal import is_terminal
+from cronstable.cli.terminal import convert_times, is_terminal
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path
-from cronstable_builtin.remote.refusals import reword
+from cronstable_builtin.answers.refusals import Code
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, UnknownJobs, build_job_path
+from cronstable_builtin.remote.refusals import word_refusal
 from cronstable_builtin.remote.time_of_day import find_zone
 
 
@@ -25,12 +28,17 @@ def add_hints(node: NodeClient, jobs: Sequence[str]) -> Iterator[None]:
     try:
         yield
     except click.ClickException as error:
-        unknown = [name for name in jobs if repr(name) in error.message]
-        if unknown and "no job" in error.message:
+        if unknown := [name for name in jobs if _is_unknown(name, error)]:
             _set_message(error, error.message + fetch_suggestion(node, unknown))
         elif isinstance(error, ErrorResponse) and len(jobs) == 1 and is_terminal():
             _use_zone_of_job(node, jobs[0], error)
         raise
+
+
+def _is_unknown(job: str, error: click.ClickException) -> bool:
+    if isinstance(error, ErrorResponse):
+        return error.refusal.code == Code.UNKNOWN_JOB and error.refusal.values.get("job") == job
+    return isinstance(error, UnknownJobs) and job in error.names
 
 
 def fetch_suggestion(node: NodeClient, typed: Sequence[str]) -> str:
@@ -56,12 +64,12 @@ def _fetch_suggestions(node: NodeClient, typed: Sequence[str]) -> dict[str, str]
 
 
 def _use_zone_of_job(node: NodeClient, job: str, error: ErrorResponse) -> None:
-    if " UTC" not in error.message:
-        return
-    refusal = str(error.document.get("error"))
+    word = partial(word_refusal, error.refusal.text, error.document, job)
+    if convert_times(error.refusal.text, UTC) == error.refusal.text:
+        return  # It has no time, so the job's zone is not worth a request.
     with suppress(NodeError):
         zone = find_zone(node.get(JobJson, build_job_path(job)))
-        _set_message(error, error.message.replace(reword(refusal, job), reword(refusal, job, zone)))
+        _set_message(error, error.message.replace(word(UTC), word(zone)))
 
 
 def _set_message(error: click.ClickException, message: str) -> None:

@@ -7,7 +7,6 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from datetime import UTC, datetime, tzinfo
 from functools import partial
-from http import HTTPStatus
 from typing import Any, Final, TextIO
 
 import click
@@ -21,6 +20,7 @@ from cronstable.model.state_words import name_json_row
 from cronstable_builtin.answers.events import LogStartJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.logs import LineTextJson, LogPageJson
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.answers.runs import ActiveRunJson, RunRowJson
 from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.remote.client import (
@@ -571,7 +571,7 @@ def _fetch_job(node: NodeClient, job: str, ran_on: str | None) -> JobJson:
     try:
         return node.get(JobJson, build_job_path(job, build_query(node=ran_on, removed="true")))
     except ErrorResponse as error:
-        if error.status == HTTPStatus.NOT_FOUND and str(error.document.get("error")).startswith("there is no job"):
+        if error.refusal.code == Code.UNKNOWN_JOB:
             raise _JobRemoved from None
         raise
 

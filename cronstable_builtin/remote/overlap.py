@@ -9,9 +9,10 @@ from typing import IO, Final, Literal
 
 import click
 
+from cronstable.cli.terminal import convert_times, sanitize
 from cronstable_builtin.answers.actions import StartedJson
 from cronstable_builtin.remote.client import ErrorResponse
-from cronstable_builtin.remote.refusals import reword
+from cronstable_builtin.remote.refusals import word_refusal
 
 _QUERIES: Final[Mapping[Literal["overlaps", "repeats"], str]] = {"overlaps": "onOverlap", "repeats": "onRepeat"}
 """The query parameter that causes each kind of refusal, by the field that marks it."""
@@ -46,8 +47,9 @@ def start_with_consent(
             liftable = [name for name in causes if name in query]
             if not liftable:
                 raise
-            answered.append(str(error.document.get("error")))
-            if not click.confirm(f"{reword(answered[-1], zone=zone)}. Start another run?", err=True):
+            answered.append(error.refusal.text)
+            refusal = word_refusal(error.refusal.text, error.document, zone=zone)
+            if not click.confirm(f"{refusal}. Start another run?", err=True):
                 raise Declined("not started") from None
             del query[liftable[0]]
             continue
@@ -55,7 +57,7 @@ def start_with_consent(
         for text in answered:
             warning = warning.replace(text, "").strip("; ")
         if warning:
-            click.echo(f"cronstable: warning: {reword(warning, zone=zone)}", err=True)
+            click.echo(f"cronstable: warning: {convert_times(sanitize(warning), zone)}", err=True)
         return response
 
 

@@ -11,7 +11,7 @@ import click
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import format_time, sanitize, show_json
+from cronstable.cli.terminal import format_time, show_json
 from cronstable.model.decision import Reason
 from cronstable.model.job import Json
 from cronstable.system.clock import SystemIds
@@ -129,14 +129,9 @@ def run_command(
 def _post_start(
     node: NodeClient, job: str, body: dict[str, Json], key: str | None, query: dict[str, str], *, force: bool
 ) -> StartedJson:
-    """Send a start with the idempotency ``key``. If an admission rule refuses the start, point to ``--force``."""
+    """Send a start with the idempotency ``key``."""
     path = build_job_path(job, "/start") + build_query(**query, force="true" if force else None)
-    try:
-        return node.post(StartedJson, path, body or None, key)
-    except ErrorResponse as error:
-        if error.document.get("admission") and "--force" not in error.message:
-            raise NodeError(f"{sanitize(error.message)} (--force)") from None
-        raise
+    return node.post(StartedJson, path, body or None, key)
 
 
 def _name_reading_option(moment: TimeArgument | None, *, wait: bool, repair: bool) -> str:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
-import click
 from msgspec import Struct
 
 from cronstable_builtin.answers.job_tags import NoMatchError, select_tagged
 from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.remote.client import UnknownJobs
 
 
 class Selection(Struct, frozen=True):
@@ -27,7 +27,7 @@ class Selection(Struct, frozen=True):
         try:
             return [by_name[name] for name in select_tagged(tags_by_job, self.tags, self.patterns)]
         except NoMatchError as error:
-            raise click.ClickException(str(error)) from None
+            raise UnknownJobs(str(error), [error.pattern] if error.pattern else []) from None
 
     def _matches(self, name: str) -> bool:
         if not self.patterns or name in self.patterns:

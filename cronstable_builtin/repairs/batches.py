@@ -8,7 +8,9 @@ from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.account import Standing
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.plugin.contract.commands import Refused, Rerun
+from cronstable_builtin.answers.refusals import Refusal
 from cronstable_builtin.repairs.planned_reruns import get_key
+from cronstable_builtin.repairs.refusing import refuse
 from cronstable_builtin.repairs.rerun_planner import RerunPlan
 
 
@@ -32,32 +34,32 @@ def combine(plans: Sequence[RerunPlan]) -> tuple[list[list[int]], dict[int, Refu
             covered.add(own[0])
             roots[number] = own
     omitted = {
-        number: Refused(reason, temporary=plans[number].is_temporary)
+        number: refuse(reason, temporary=plans[number].is_temporary)
         for number, reason in reasons.items()
         if covered.isdisjoint(keys[number][:1])
     }
     return _group_overlapping(roots), omitted
 
 
-def _explain_omission(plan: RerunPlan) -> str | None:
+def _explain_omission(plan: RerunPlan) -> Refusal | None:
     """Return why a plan is left out. That includes some that are accepted if a person names the job alone."""
     if not plan.reruns:
-        return plan.refusal
+        return plan.get_refusal()
     root = plan.reruns[0]
     label = format_scheduled_at(root.scheduled_at)
     if root.status is OccurrenceStatus.SUCCESS and plan.needs_force:
-        return f"{label} has succeeded"
+        return Refusal(f"{label} has succeeded")
     is_needed = plan.refusal is None and any(each.standing is Standing.NOT_DONE for each in plan.reruns)
     if root.standing is Standing.LEFT_OUT and not is_needed:
-        return f"{label} was {root.text}"
+        return Refusal(f"{label} was {root.text}")
     if root.status is OccurrenceStatus.INTERRUPTED or plan.needs_force:
-        return f"{label} may have succeeded; check its work, and repair this job alone"
-    return plan.refusal
+        return Refusal(f"{label} may have succeeded; check its work, and repair this job alone")
+    return plan.get_refusal()
 
 
 def _find_blocked(
     plans: Sequence[RerunPlan], keys: Sequence[Sequence[ParentOccurrence]], omitted: Sequence[int]
-) -> dict[int, str]:
+) -> dict[int, Refusal]:
     """Return a reason for each plan that would be skipped again, because an unsuccessful ancestor is left out."""
     blocking_jobs: dict[ParentOccurrence, str] = {}
     for number in omitted:
@@ -71,7 +73,7 @@ def _find_blocked(
             continue
         root = keys[number][0]
         if root in blocking_jobs and plan.reruns[0].status is OccurrenceStatus.SKIPPED:
-            reasons[number] = f"it needs {blocking_jobs[root]}, which is not rerun"
+            reasons[number] = Refusal(f"it needs {blocking_jobs[root]}, which is not rerun")
     return reasons
 
 

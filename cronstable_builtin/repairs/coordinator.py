@@ -36,6 +36,7 @@ from cronstable_builtin.cluster_view.statuses.leader_calls import ANSWER_TIMEOUT
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_builtin.repairs.date_finder import DateFinder
 from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
+from cronstable_builtin.repairs.refusing import refuse
 from cronstable_builtin.repairs.result_finder import ResultFinder, explain_skip
 from cronstable_builtin.repairs.rules.repairs import (
     STORE_AWAY,
@@ -127,11 +128,11 @@ class RepairCoordinator(RunObserver, RetryAdviser):
             found = await self._add_standing(job, at, found, is_named=bool(command.params))
         may_overlap_retry = command.force or request.takes_time
         if not may_overlap_retry and (refusal := explain_retrying(found)):
-            return Refused(refusal, admission="wait")
-        if command.once and (refusal := explain_repeat(found)):
-            return Refused(refusal, repeats=True)
+            return refuse(refusal, admission="wait")
+        if command.once and (repeat := explain_repeat(found)):
+            return Refused(repeat, repeats=True)
         if not command.force and (refusal := explain_need_for_force(found)):
-            return Refused(refusal, admission="skip")
+            return refuse(refusal, admission="skip")
         if found.has_retry:
             self._with_retry.add(run_id)
         if found.has_retry or is_asked:

@@ -24,6 +24,7 @@ from cronstable.model.job_rules import JobRules
 from cronstable.model.repairs import advise_alone, format_confirmation
 from cronstable.model.runs import INTERRUPTED, Outcome
 from cronstable.plugin.contract.commands import Rerun
+from cronstable_builtin.answers.refusals import Code, Refusal, advise_force
 from cronstable_builtin.repairs.rules.reruns import explain_pending
 
 
@@ -158,42 +159,49 @@ def split_spared(
     return list(repeated.values()), spared
 
 
-def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | None:
+def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> Refusal | None:
     """Return why these occurrences may not be repeated, or None. The one that the operator named comes first."""
     for each in planned:
         if each.has_foreign_retry:
-            return f"{each.label} will be retried: {each.rerun.detail}"
+            return Refusal(f"{each.label} will be retried: {each.rerun.detail}")
         if each.rerun.status is OccurrenceStatus.PENDING:
-            return explain_pending(each.rerun.job, each.rerun.scheduled_at)
-    root, status = planned[0], planned[0].rerun.status
+            return Refusal(explain_pending(each.rerun.job, each.rerun.scheduled_at))
+    root = planned[0]
     if force:
         return None
     if root.series is not None and root.is_dismissed:
-        dismissal = (root.series.left_out_with or root.series).text
-        return f"{root.label} was {dismissal}; force the rerun (--force) to do it after all"
-    if status is OccurrenceStatus.SUCCESS:
+        cause = f"{root.label} was {(root.series.left_out_with or root.series).text}"
+        return advise_force(Code.DISMISSED, cause, "force the rerun (--force) to do it after all")
+    if root.rerun.status is OccurrenceStatus.SUCCESS:
         left = [each for each in planned[1:] if each.rerun.status is not OccurrenceStatus.SUCCESS]
         if left:
-            return f"{root.label} has succeeded, but {left[0].label} has not; name that job, or force the rerun"
-        return f"{root.label} has succeeded; --force would do it twice, and `cronstable audit` lists what is not done"
-    if not root.is_in_doubt:
-        return None
+            cause = f"{root.label} has succeeded, but {left[0].label} has not"
+            return advise_force(Code.CHILD_NOT_DONE, cause, "name that job, or force the rerun")
+        remedy = "--force would do it twice, and `cronstable audit` lists what is not done"
+        return Refusal(f"{root.label} has succeeded; {remedy}")
+    return _explain_doubt(root) if root.is_in_doubt else None
+
+
+def _explain_doubt(root: PlannedRerun) -> Refusal:
+    """Return the refusal for an occurrence that may have succeeded."""
     confirm = format_confirmation(root.job, root.rerun.scheduled_at)
     remedy = f"check its work; if it has succeeded, use `{confirm}`; if not, force the rerun (--force)"
-    if status is OccurrenceStatus.INTERRUPTED:
-        return f"{root.label} was interrupted, so it may have succeeded; {remedy}"
+    if root.rerun.status is OccurrenceStatus.INTERRUPTED:
+        cause = f"{root.label} was interrupted, so it may have succeeded"
+        return advise_force(Code.MAY_HAVE_SUCCEEDED, cause, remedy, confirm=confirm)
     if root.series is not None and root.series.cause == Outcome.FAILURE:
+        cause = f"{root.label} has failed, but a later attempt may have succeeded"
         remedy = f"`cronstable audit --to-repair` may have a safe repair; otherwise {remedy}"
-        return f"{root.label} has failed, but a later attempt may have succeeded; {remedy}"
+        return advise_force(Code.RETRY_MAY_HAVE_SUCCEEDED, cause, remedy, confirm=confirm)
     if root.rerun.standing is Standing.NOT_DONE:
-        return f"{root.label} may have run; {remedy}"
+        return advise_force(Code.MAY_HAVE_SUCCEEDED, f"{root.label} may have run", remedy, confirm=confirm)
     if root.is_before_job:
         remedy = "another scheduler may have run it, so check that before you force the rerun (--force)"
-        return f"{root.label} is from before the job was added; {remedy}"
+        return advise_force(Code.BEFORE_JOB, f"{root.label} is from before the job was added", remedy)
     if root.series is None and not root.job.options.enabled:
-        return f"{root.job.name} is disabled; to run it, remove `enabled: false` from its file"
+        return Refusal(f"{root.job.name} is disabled; to run it, remove `enabled: false` from its file")
     remedy = "check its work before you force the rerun (--force); to repeat a manual run, use `cronstable run`"
-    return f"{root.label} may have run, and has no known result; {remedy}"
+    return advise_force(Code.NO_RESULT, f"{root.label} may have run, and has no known result", remedy)
 
 
 def explain_blocked(root: PlannedRerun, rules: JobRules, jobs: Iterable[Job]) -> str | None:

@@ -158,7 +158,9 @@ class RerunCommands:
 
 
 def _convert_refusal(plan: RerunPlan) -> Refused | None:
-    return None if plan.refusal is None else Refused(plan.refusal, plan.is_temporary, repeats=plan.needs_force)
+    if plan.refusal is None:
+        return None
+    return Refused(plan.refusal, plan.is_temporary, repeats=plan.needs_force, code=plan.code, values=plan.values)
 
 
 async def _map(request: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:

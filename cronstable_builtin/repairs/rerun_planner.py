@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from attrs import define
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.admission.controller import AdmissionController
@@ -35,6 +35,7 @@ from cronstable.model.results import is_done, name_occurrence
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.commands import Rerun
 from cronstable_builtin.answers.other_schedules import explain_moved
+from cronstable_builtin.answers.refusals import Code, Refusal, Values, advise_force
 from cronstable_builtin.audit.rollbacks import RollbackHandler
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
@@ -100,6 +101,16 @@ class RerunPlan(Struct, frozen=True, omit_defaults=True):
     is_temporary: bool = False
     needs_force: bool = False  # it has or may have succeeded, and the request would be accepted with ``force``
     spared: tuple[Rerun, ...] = ()
+    code: str = Code.OTHER  # of the refusal, like ``values``
+    values: Values = {}
+
+    def get_refusal(self) -> Refusal | None:
+        """Return the refusal with its code, or None if the plan is accepted."""
+        return None if self.refusal is None else Refusal(self.refusal, self.code, self.values)
+
+    def refuse(self, refusal: Refusal) -> RerunPlan:
+        """Return this plan with a refusal that has a code."""
+        return structs.replace(self, refusal=refusal.text, code=refusal.code, values=refusal.values)
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -194,9 +205,10 @@ class RerunPlanner:
         """Return the plan, with a refusal if an occurrence may get another date than it had."""
         for each in repeated:
             if doubt := await self._dates.explain_doubt(each.job, each.rerun.scheduled_at):
-                refusal = f"{doubt}; force the rerun (--force) if that date is right, or restore the old zone first"
+                advice = "force the rerun (--force) if that date is right, or restore the old zone first"
+                refusal = advise_force(Code.RERUN_DATE_IN_DOUBT, doubt, advice)
                 # With ``needs_force``, clients would replace the text by "may have succeeded".
-                return RerunPlan(plan.reruns, refusal, spared=plan.spared)
+                return RerunPlan(plan.reruns, spared=plan.spared).refuse(refusal)
         return plan
 
     async def _read(self, job: Job, since: EpochSeconds, until: EpochSeconds | None = None) -> JobHistory:
@@ -262,12 +274,15 @@ class RerunPlanner:
         """Return the plan, with a refusal if the occurrences may not be repeated in their present state."""
         reruns, spared = tuple(each.rerun for each in planned), tuple(each.rerun for each in left)
         if self._has_free_retry(reruns[0]) or (refusal := explain_refusal(planned, force=force)) is None:
+            if wrong_node := self._check_gate(planned[0].job):
+                return RerunPlan(reruns, wrong_node, spared=spared, code=Code.WRONG_NODE)
             config = self._loaded.config
             blocked = None if force else explain_blocked(planned[0], config.rules, config.jobs)
-            return RerunPlan(reruns, self._check_gate(planned[0].job) or blocked, spared=spared)
+            return RerunPlan(reruns, blocked, spared=spared)
         if self._claims.needs_claim(planned[0].job) and self._claims.is_in_open_gap(*planned[0].key):
             return RerunPlan(reruns, _TOO_EARLY, is_temporary=True, spared=spared)
-        return RerunPlan(reruns, refusal, needs_force=explain_refusal(planned, force=True) is None, spared=spared)
+        needs_force = explain_refusal(planned, force=True) is None
+        return RerunPlan(reruns, needs_force=needs_force, spared=spared).refuse(refusal)
 
     def _describe(self, job: Job, at: EpochSeconds, ending: OccurrenceEnd, series: Series | None) -> Rerun:
         """Return the attempt that would repeat an occurrence. A pending retry is that attempt."""

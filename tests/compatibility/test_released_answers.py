@@ -14,7 +14,7 @@ from tests.compatibility.replay import list_releases
 
 ADDED = ("added_at", "joined_at", "may_have_run", "next_repair", "owed", "scheduled_date", "to_repair")
 """The fields that later releases have added."""
-ADDED_PLACES = r" nodes \d+ retry |^/jobs\S* 200( \d+)?( nodes \d+)? state$"
+ADDED_PLACES = r" nodes \d+ retry |^/jobs\S* 200( \d+)?( nodes \d+)? state$|^\S+ 4\d\d (code|values \w+)$"
 """The added fields whose names older fields have too."""
 CORRECTED = {
     # Both nodes have a waiting retry, but 2.6 saw only the first. Its /summary?node=b was right.

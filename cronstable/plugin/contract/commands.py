@@ -295,6 +295,8 @@ class Refused:
 
     ``repeats`` is set if ``StartRun.once`` has refused a time that has succeeded or is in progress. It is also set if
     ``RerunOccurrence.force`` would override the refusal.
+
+    ``code`` and ``values`` are those of the HTTP API's errors. Decide by them, because ``reason`` may be reworded.
     """
 
     reason: str
@@ -302,6 +304,8 @@ class Refused:
     invalid: bool = field(default=False, repr=False)
     admission: Literal["wait", "skip"] | None = field(default=None, repr=False)
     repeats: bool = field(default=False, repr=False)
+    code: str = field(default="other", repr=False, compare=False)
+    values: dict[str, str | int | list[str]] = field(default_factory=dict, repr=False, compare=False)
 
 
 CommandOutcome: TypeAlias = Done | NoSuchJob | Refused

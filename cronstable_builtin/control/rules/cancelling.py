@@ -10,6 +10,7 @@ from cronstable.model.cluster_runs import Cancelled, CancelReport
 from cronstable.model.job import Job
 from cronstable.model.open_run import needs_repeat
 from cronstable.model.runs import LiveRun, Trigger
+from cronstable_builtin.answers.refusals import Code, Refusal
 
 
 class AskWork(Struct, frozen=True, tag="work"):
@@ -86,11 +87,14 @@ class CancelAnswers(Struct):
         unconfirmed = tuple(dict.fromkeys(doubt.node for doubt in doubts if doubt.has_run))
         return CancelReport(confirmed, unconfirmed, "; ".join(filter(None, notes)) or None)
 
-    def explain_refusal(self, own_node: str, *, is_unsure: bool) -> str:
+    def explain_refusal(self, own_node: str, *, is_unsure: bool) -> Refusal:
         """Return why nothing was cancelled. If a node has not answered, the text does not claim "not running"."""
         if (note := self.to_report().note) is None:
-            return "the job is not running"
-        return f"no cancellation is confirmed: {note}" if is_unsure else f"the job is not running on {own_node}; {note}"
+            return Refusal("the job is not running", Code.NOT_RUNNING)
+        if is_unsure:
+            return Refusal(f"no cancellation is confirmed: {note}")
+        text = f"the job is not running on {own_node}; {note}"
+        return Refusal(text, Code.NOT_RUNNING_HERE, {"node": own_node, "note": note})
 
 
 def may_start_again(job: Job, run: LiveRun) -> bool:

@@ -193,7 +193,7 @@ class Backfill:
             if error.document.get("admission") == "wait":
                 self._refused_since = None
                 self._held_until = self._timer.now() + HELD_POLL
-                return Event(at, Step.WAITING, str(error.document.get("error")).rpartition("; ")[0])
+                return Event(at, Step.WAITING, str(error.refusal.values.get("cause", "")))
             self._refused_since = self._refused_since or now
             if now < self._refused_since + REFUSAL_TIME:
                 return None

@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.terminal import convert_times, format_time, sanitize
 from cronstable_builtin.answers.audit import ConfirmPlanJson, PlanJson, RepairPlanJson, SpanJson
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError
 from cronstable_builtin.remote.history.audit import INCOMPLETE
 from cronstable_builtin.remote.history.period import Query, fetch_period
@@ -24,7 +25,7 @@ def fetch_plan(node: NodeClient, kind: type[_Plan], path: str, query: Query, *, 
     try:
         plan = fetch_period(node, kind, path, query)
     except ErrorResponse as error:
-        if error.document.get("error") != f"there is no {path}":
+        if error.refusal.code != Code.NO_ROUTE:
             raise
         raise NodeError(f"{node.label} is {too_old}: upgrade it, or paste the repairs of the audit") from None
     if not plan.keys() >= {*PlanJson.__required_keys__, "queues"}:

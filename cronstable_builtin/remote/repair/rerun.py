@@ -20,7 +20,7 @@ from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_pa
 from cronstable_builtin.remote.date_check import resolve_moment
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
 from cronstable_builtin.remote.overlap import Declined, can_ask
-from cronstable_builtin.remote.refusals import reword
+from cronstable_builtin.remote.refusals import word_refusal
 from cronstable_builtin.remote.repair.listed_plans import omit_shown
 from cronstable_builtin.remote.repair.rerun_list import rerun_listed
 from cronstable_builtin.remote.repair.rerun_plans import (
@@ -134,7 +134,7 @@ def rerun_one(node: NodeClient, job: str, options: RerunOptions) -> int:
         shown = format_plans([plan], "the rerun covers" if refusal else "would rerun", zone)
         _show_plan(plan, shown, options)
         if refusal:
-            raise NodeError(reword(refusal, zone=zone))
+            raise NodeError(word_refusal(refusal, {}, zone=zone))
         if not _confirm([plan], options):
             return OK
         body |= select_again(plan)

@@ -26,7 +26,7 @@ from cronstable_builtin.answers.requests import RerunStepJson
 from cronstable_builtin.answers.rerun_steps import follow
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.polling import poll
-from cronstable_builtin.remote.refusals import reword
+from cronstable_builtin.remote.refusals import word_refusal
 from cronstable_builtin.remote.repair.step_client import StepClient
 
 MAX_POLL: Final[Seconds] = 5.0
@@ -146,7 +146,7 @@ def format_batch(answer: RerunBatchJson, heading: str, zone: tzinfo | None) -> s
 
 def _format_refusal(row: RefusedRerunJson, zone: tzinfo | None) -> str:
     place = f" on {row['node']}" if row.get("node") else ""
-    return sanitize(f"not rerun: {row.get('job')}{place} ({reword(str(row.get('reason')), zone=zone)})")
+    return sanitize(f"not rerun: {row.get('job')}{place} ({word_refusal(str(row.get('reason')), {}, zone=zone)})")
 
 
 def format_plans(plans: Sequence[RerunsJson], heading: str, zone: tzinfo | None) -> str:

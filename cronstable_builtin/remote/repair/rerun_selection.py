@@ -11,7 +11,7 @@ import click
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.model.job import Json
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.remote.client import NodeClient, UnknownJobs, to_rows
 from cronstable_builtin.remote.date_check import resolve_moment
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_node_time
@@ -32,7 +32,7 @@ def select_jobs(entries: Sequence[JobJson], selection: Selection, *, has_time: b
             continue
         matches = [name for name in jobs if fnmatchcase(name, text)]
         if not matches:
-            raise click.ClickException(f"no job is called {text!r}, so nothing was rerun")
+            raise UnknownJobs(f"no job is called {text!r}, so nothing was rerun", [text])
         for name in matches:
             if has_time or not _is_in_order(jobs[name]):
                 selected[name] = jobs[name]

@@ -7,6 +7,7 @@ from typing import Final, cast
 
 from cronstable.model.job import Json
 from cronstable_builtin.answers.actions import RerunBatchJson, RerunProgressJson, RerunsJson
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.answers.requests import RerunOccurrenceJson, RerunStepJson
 from cronstable_builtin.answers.rerun_steps import judge_progress, judge_start, list_refused, read_cursor
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
@@ -44,7 +45,7 @@ class StepClient:
             try:
                 return self._node.post(RerunProgressJson, PATH, cast("dict[str, Json]", step))
             except ErrorResponse as error:
-                if error.document.get("error") != f"there is no {PATH}":
+                if error.refusal.code != Code.NO_ROUTE:
                     raise
                 self._has_route = False
         return self._post_to_old_node(step)

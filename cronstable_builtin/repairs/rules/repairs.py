@@ -15,6 +15,7 @@ from cronstable.model.job import Job
 from cronstable.model.repairs import RepairEntry
 from cronstable.model.results import is_done, stands_for
 from cronstable.model.runs import INTERRUPTED, Params, RunKey, RunRecord
+from cronstable_builtin.answers.refusals import Code, Refusal, advise_force
 
 STORE_AWAY: Final = "whether that time has succeeded, because the state store does not answer"
 NO_HISTORY: Final = "whether that time has succeeded on another node, because the nodes share no state store"
@@ -136,27 +137,30 @@ def add_series(job: Job, found: WorkFacts, series: Series, *, is_named: bool) ->
     return replace(found, interrupted=found.interrupted or series.row.key.run_id) if is_doubtful else found
 
 
-def explain_need_for_force(found: WorkFacts) -> str | None:
+def explain_need_for_force(found: WorkFacts) -> Refusal | None:
     """Return the refusal of a manual run that the operator has to check first, or None."""
     if refusal := explain_dismissed(found) or explain_interrupted(found):
         return refusal
     if found.date_doubt is None:
         return None
-    return f"not started: {found.date_doubt}; if that date is right, use `cronstable run --force` for that time"
+    advice = "if that date is right, use `cronstable run --force` for that time"
+    return advise_force(Code.START_DATE_IN_DOUBT, f"not started: {found.date_doubt}", advice)
 
 
-def explain_dismissed(found: WorkFacts) -> str | None:
+def explain_dismissed(found: WorkFacts) -> Refusal | None:
     """Return the refusal of a manual run for a time that was given up, or None."""
     if found.dismissal is None:
         return None
-    return f"not started: {_name(found)} was {found.dismissal}; force the start to do it after all"
+    cause = f"not started: {_name(found)} was {found.dismissal}"
+    return advise_force(Code.DISMISSED, cause, "force the start to do it after all")
 
 
-def explain_retrying(found: WorkFacts) -> str | None:
+def explain_retrying(found: WorkFacts) -> Refusal | None:
     """Return the refusal of a manual run beside an active retry of its time, or None."""
     if not found.is_retrying:
         return None
-    return f"not started: a retry of {_name(found)} is running; let it end, cancel it, or force the start"
+    cause = f"not started: a retry of {_name(found)} is running"
+    return advise_force(Code.RETRY_RUNNING, cause, "let it end, cancel it, or force the start")
 
 
 def explain_repeat(found: WorkFacts) -> str | None:
@@ -170,12 +174,12 @@ def explain_repeat(found: WorkFacts) -> str | None:
     return f"another run for {_name(found)} waits or is running" if found.is_open else None
 
 
-def explain_interrupted(found: WorkFacts) -> str | None:
+def explain_interrupted(found: WorkFacts) -> Refusal | None:
     """Return the refusal of a manual run for a time whose run was interrupted, or None."""
     if found.interrupted is None or found.success is not None:
         return None
-    cause = f"run {found.interrupted} for {_name(found)} was interrupted, so it may have succeeded"
-    return f"not started: {cause}; check its work, and force the start if it is not done"
+    cause = f"not started: run {found.interrupted} for {_name(found)} was interrupted, so it may have succeeded"
+    return advise_force(Code.INTERRUPTED, cause, "check its work, and force the start if it is not done")
 
 
 def list_warnings(request: AskHold, found: WorkFacts, *, is_parent: bool) -> Iterator[str]:

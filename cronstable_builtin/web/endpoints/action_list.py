@@ -9,6 +9,7 @@ from aiohttp import web
 
 from cronstable.api import Action
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.endpoints.job_tags import echo_tags, resolve_tags
 from cronstable_builtin.web.endpoints.periods import ANY_SINCE, PERIOD, parse_period
@@ -35,7 +36,7 @@ class ActionListEndpoint:
         jobs = resolve_tags(request, self._context.host.snapshot())
         record = (await self._context.refresh_runs()).actions
         if record is None:
-            fail(404, "this host keeps no record of actions")
+            fail(404, "this host keeps no record of actions", Code.WRONG_NODE)
         # Another node's clock may be ahead, so only `to` leaves out later actions.
         before = last + 1 if "to" in request.query else math.inf
         selections = [jobs] if jobs else []

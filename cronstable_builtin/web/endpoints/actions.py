@@ -38,6 +38,7 @@ from cronstable_builtin.answers.actions import (
     StartedJson,
     StartWarningJson,
 )
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.answers.requests import DismissJson, ReasonJson, RerunJobsJson, RerunJson, StartJson
 from cronstable_builtin.web.documents.admission import list_hidden_descendants
 from cronstable_builtin.web.documents.encoding import format_time
@@ -52,10 +53,10 @@ from cronstable_builtin.web.endpoints.start_request import (
     parse_reruns,
     parse_start,
 )
-from cronstable_builtin.web.server.context import ApiContext
+from cronstable_builtin.web.server.context import ApiContext, make_error
 from cronstable_builtin.web.server.declining import decline_unless_ready, may_decline
 from cronstable_builtin.web.server.event_log import EventLog
-from cronstable_builtin.web.server.responses import ApiError, fail, respond_json
+from cronstable_builtin.web.server.responses import ApiError, respond_json
 from cronstable_builtin.web.server.routes import Query, allow_text, post
 
 SLOT_TIMEOUT: Final = 5.0
@@ -115,11 +116,13 @@ class ActionEndpoints:
             if needs_slot or may_decline(request):
                 refused = await self._wait_for_refusal(name, done.detail, last_event, is_only_start=needs_slot)
         if refused is not None:
-            fail(409, refused)
+            raise make_error(refused)
         return respond_json(StartedJson(started=name, run_id=str(done.detail), **_add_warning(warning, done)))
 
-    async def _wait_for_refusal(self, job: str, run_id: object, last_event: int, *, is_only_start: bool) -> str | None:
-        """Return the reason why the run was refused, or None if it started, is queued, or the wait timed out."""
+    async def _wait_for_refusal(
+        self, job: str, run_id: object, last_event: int, *, is_only_start: bool
+    ) -> Refused | None:
+        """Return the refusal of the run, or None if it started, is queued, or the wait timed out."""
         with anyio.move_on_after(SLOT_TIMEOUT):
             async for event in self._events.follow(last_event):
                 if isinstance(event, RunFinished) and event.record.key.run_id == run_id:
@@ -134,8 +137,10 @@ class ActionEndpoints:
                     continue
                 if decision.verdict is Verdict.SKIP and event.record.scheduled_at is None:
                     if holder := decision.evidence.get("holder"):
-                        return f"{holder} runs the job, and its concurrencyScope is cluster"
-                    return f"not started: {because(decision.reason.value)}"
+                        text = f"{holder} runs the job, and its concurrencyScope is cluster"
+                        return Refused(text, code=Code.SLOT_HELD, values={"node": str(holder)})
+                    code = Code.WRONG_NODE if decision.reason is Reason.STOPPING else Code.OTHER
+                    return Refused(f"not started: {because(decision.reason.value)}", code=code)
         return None
 
     @post(

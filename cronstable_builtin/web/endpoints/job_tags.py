@@ -10,6 +10,7 @@ from aiohttp import web
 from cronstable.api import HostSnapshot
 from cronstable_builtin.answers.common import TaggedJson
 from cronstable_builtin.answers.job_tags import NoMatchError, select_tagged
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.web.server.responses import fail
 from cronstable_builtin.web.server.routes import Query
 
@@ -21,7 +22,9 @@ def find_tagged(snapshot: HostSnapshot, tags: Sequence[str], patterns: Sequence[
     try:
         return select_tagged({name: job.options.tags for name, job in snapshot.jobs.items()}, tags, patterns)
     except NoMatchError as error:
-        fail(404, str(error))
+        if error.pattern is None:
+            fail(404, str(error))
+        fail(404, str(error), Code.UNKNOWN_JOB, job=error.pattern)
 
 
 def resolve_tags(request: web.Request, snapshot: HostSnapshot) -> list[str]:

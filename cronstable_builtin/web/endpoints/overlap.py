@@ -8,6 +8,7 @@ from aiohttp import web
 
 from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Topology
 from cronstable_builtin.answers.actions import StartWarningJson
+from cronstable_builtin.answers.refusals import Code, CodedJson
 from cronstable_builtin.web.endpoints.start_request import wants_refusal
 from cronstable_builtin.web.server.responses import ApiError
 from cronstable_builtin.web.server.routes import Query
@@ -32,13 +33,15 @@ async def check_overlap(host: Host, request: web.Request) -> StartWarningJson:
     if nodes := sorted({node for node, _ in found.running} - {snapshot.node_name}):
         policy = job.options.concurrency_policy.value
         warning = f"the job is already running on {', '.join(nodes)}, and its concurrencyPolicy {policy} holds per node"
+        coded: CodedJson = {"code": Code.RUNNING_ELSEWHERE, "values": {"nodes": nodes, "policy": policy}}
     elif found.lost is not None and job.runner is not None and not found.running:
         nodes = [found.lost[0]]
         warning = f"the job may still be running, because {nodes[0]} was lost during a run that no node follows yet"
+        coded = {"code": Code.MAY_BE_RUNNING, "values": {"node": nodes[0]}}
     else:
         return {}
     if refuses:
-        raise ApiError(409, warning, {"overlaps": [*nodes]})
+        raise ApiError(409, warning, {**coded, "overlaps": [*nodes]})
     return {"warning": warning, "overlaps": [*nodes]}
 
 

@@ -20,11 +20,10 @@ from cronstable_builtin.answers.schedules import (
     WhyJson,
 )
 from cronstable_builtin.web.documents import ical, planning
-from cronstable_builtin.web.documents.conditions import add_left_out
 from cronstable_builtin.web.documents.jobs import describe_job_schedule
 from cronstable_builtin.web.documents.runs import describe_decision
-from cronstable_builtin.web.server.context import ApiContext
-from cronstable_builtin.web.server.responses import TIME_FORMAT, fail, parse_number, parse_time
+from cronstable_builtin.web.server.context import ApiContext, fail_unknown_job
+from cronstable_builtin.web.server.responses import fail, fail_time, parse_number, parse_time
 from cronstable_builtin.web.server.routes import CALENDAR, Query, allow_numbers, allow_text, get
 
 MAX_TEXT_LENGTH: Final = 500
@@ -167,7 +166,7 @@ class ScheduleEndpoints:
         snapshot = self._context.host.snapshot()
         job = snapshot.jobs.get(name)
         if job is None:
-            fail(404, add_left_out(f"there is no job {name!r}", snapshot))
+            fail_unknown_job(name, snapshot)
         return job
 
     def _parse_schedule(self, request: web.Request) -> Schedule:
@@ -206,5 +205,5 @@ def _require_time(request: web.Request, name: str, default: int | None) -> int:
     if (at := parse_time(request, name)) is not None:
         return at
     if default is None:
-        fail(400, f"{name} must be {TIME_FORMAT}")
+        fail_time(name)
     return default

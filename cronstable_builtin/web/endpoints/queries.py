@@ -20,6 +20,7 @@ from cronstable_builtin.answers.node import (
     StateJson,
     WhoamiJson,
 )
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.answers.runs import DecisionsJson, RunsJson
 from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.answers.trends import ActivityJson, ResourcesJson, TrendsJson
@@ -206,7 +207,7 @@ class QueryEndpoints:
     @get("/state", "Get the status of the state store", StateJson, 404)
     async def _get_state(self, request: web.Request) -> web.Response:
         if (state := self._host.snapshot().state) is None:
-            fail(404, "there is no state section in the configuration")
+            fail(404, "there is no state section in the configuration", Code.WRONG_NODE)
         return respond_json(describe_state(state))
 
     @get(
@@ -224,7 +225,7 @@ class QueryEndpoints:
         if len(prefix) > MAX_PREFIX_LENGTH:
             fail(400, f"prefix is longer than {MAX_PREFIX_LENGTH} characters")
         if self._host.snapshot().state is None:
-            fail(404, "there is no state section in the configuration")
+            fail(404, "there is no state section in the configuration", Code.WRONG_NODE)
         if (names := await self._host.stored(kind, prefix)) is None:
             fail(504, "the state store does not answer")
         shown = [*names[:MAX_STORED_NAMES]]

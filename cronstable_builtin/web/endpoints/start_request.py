@@ -14,7 +14,7 @@ from cronstable.api import DismissOccurrences, Job, Json, RerunJobs, RerunOccurr
 from cronstable_builtin.answers.requests import RerunStepJson
 from cronstable_builtin.answers.rerun_steps import read_cursor
 from cronstable_builtin.web.server.declining import may_decline
-from cronstable_builtin.web.server.responses import fail, parse_flag
+from cronstable_builtin.web.server.responses import FIRST_YEAR, LAST_YEAR, fail, fail_field, fail_time, parse_flag
 from cronstable_builtin.web.server.routes import Query
 
 KEY_HEADER: Final = "Idempotency-Key"
@@ -105,7 +105,7 @@ def _parse_node(body: dict[str, Json]) -> str | None:
     if node is None:
         return None
     if not isinstance(node, str) or not node:
-        fail(400, "node must be the name of a node")
+        fail_field("node", "the name of a node")
     return node
 
 
@@ -129,7 +129,7 @@ async def parse_dismissal(request: web.Request) -> DismissOccurrences:
     dry_run = body.get("dryRun", False)
     succeeded = body.get("succeeded", False)
     if not (isinstance(reason, str) and isinstance(dry_run, bool) and isinstance(succeeded, bool)):
-        fail(400, "reason must be text, and succeeded and dryRun true or false")
+        fail_field("reason", "text, and succeeded and dryRun true or false")
     only_unknown = body.get("onlyUnknown", False)
     if not isinstance(only_unknown, bool):
         fail(400, "onlyUnknown must be true or false")
@@ -187,6 +187,6 @@ def _parse_time(name: str, value: Json) -> int | None:
         moment = datetime.fromisoformat(value.strip().upper()) if isinstance(value, str) else None
     except ValueError:
         moment = None
-    if moment is None or moment.tzinfo is None or not 1970 <= moment.year <= 2099:
-        fail(400, f"{name} must be a time from 1970 to 2099 with its offset, such as 2026-01-01T00:00:00Z")
+    if moment is None or moment.tzinfo is None or not FIRST_YEAR <= moment.year <= LAST_YEAR:
+        fail_time(name)
     return int(moment.timestamp())

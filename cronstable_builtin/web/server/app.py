@@ -11,6 +11,7 @@ from aiohttp.typedefs import Handler
 
 from cronstable.api import Host
 from cronstable_builtin.answers.node import OpenApiJson
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.web.documents import openapi
 from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.documents.node_load import NodeLoad
@@ -116,7 +117,7 @@ class Api:
             self._limited[jobs] = limit, {(route.method, route.path): route.endpoint for route in routes}
         limit, handlers = self._limited[jobs]
         if (name := request.match_info.get("name")) is not None and name not in limit:
-            fail(404, f"there is no job {name!r}")
+            fail(404, f"there is no job {name!r}", Code.UNKNOWN_JOB, job=name)
         method = "GET" if request.method == "HEAD" else request.method
         return handlers[method, path]
 
@@ -201,7 +202,9 @@ class Api:
             case TimeoutError():
                 return respond_error(504, "the request timed out")
             case web.HTTPNotFound():
-                return respond_error(404, f"there is no {request.path}")
+                return respond_error(
+                    404, f"there is no {request.path}", {"code": Code.NO_ROUTE, "values": {"path": request.path}}
+                )
             case web.HTTPRequestEntityTooLarge():
                 return respond_error(413, f"the body is larger than {MAX_BODY} bytes")
             case web.HTTPException():

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from aiohttp import web
 
 from cronstable.api import Clock
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.web.server.responses import fail
 from cronstable_builtin.web.server.throttled_warning import ThrottledWarning
 from cronstable_builtin.web.settings import ALL_SCOPES, ANONYMOUS, CONTROL, VIEW, Token, normalize_origin
@@ -99,7 +100,7 @@ class AccessControl:
         """Return the sender of a request, or fail with 401 or 403."""
         caller = self.identify(find_token(request), request.remote or "a unix socket")
         if caller is None:
-            fail(401, "a valid token is needed")
+            fail(401, "a valid token is needed", Code.TOKEN_NEEDED)
         if caller.user_header is None:
             return caller
         # With two values, the proxy has added its own to one that the client has sent.
@@ -112,10 +113,10 @@ class AccessControl:
     def authorize(self, caller: Caller, scope: str | None, *, token_needed: bool) -> None:
         """Fail with 401 or 403 unless ``caller`` has ``scope``. ``token_needed`` refuses anonymous callers."""
         if token_needed and not self._tokens:
-            fail(403, "this needs a token, and web.authToken and web.authTokens are not set")
+            fail(403, "this needs a token, and web.authToken and web.authTokens are not set", Code.NO_TOKENS)
         is_allowed = scope is None or scope in caller.scopes or CONTROL in caller.scopes
         if not caller.authenticated and (token_needed or not is_allowed):
-            fail(401, "a valid token is needed")
+            fail(401, "a valid token is needed", Code.TOKEN_NEEDED)
         if not is_allowed:
             missing = VIEW if scope == VIEW else CONTROL
             fail(403, f"token {caller.label!r} lacks the scope {missing!r} that this needs")

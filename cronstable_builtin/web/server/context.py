@@ -6,7 +6,7 @@ import gzip
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, NoReturn
 
 import anyio
 from aiohttp import web
@@ -28,12 +28,20 @@ from cronstable.api import (
     merge_rows,
 )
 from cronstable_builtin.answers.common import Answer, RefusalJson
+from cronstable_builtin.answers.refusals import Code, CodedJson, Refusal
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
-from cronstable_builtin.web.documents.conditions import add_left_out
+from cronstable_builtin.web.documents.conditions import NAMED_JOBS, describe_left_out
 from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.documents.removed_jobs import make_stand_in
 from cronstable_builtin.web.server.auth import AccessControl, Caller
-from cronstable_builtin.web.server.responses import ApiError, CachedBody, accepts_gzip, fail, respond_encoded
+from cronstable_builtin.web.server.responses import (
+    ApiError,
+    CachedBody,
+    accepts_gzip,
+    fail,
+    fail_field,
+    respond_encoded,
+)
 from cronstable_builtin.web.server.routes import Query, allow_text
 from cronstable_builtin.web.settings import WebSettings
 
@@ -96,7 +104,7 @@ class ApiContext:
         name = request.match_info["name"]
         job = snapshot.jobs.get(name)
         if job is None:
-            fail(404, add_left_out(f"there is no job {name!r}", snapshot))
+            fail_unknown_job(name, snapshot)
         return snapshot, job
 
     async def find_job_or_removed(self, request: web.Request, *, must_run: bool = False) -> tuple[HostSnapshot, Job]:
@@ -129,7 +137,7 @@ class ApiContext:
         if node is None or node == snapshot.node_name:
             return snapshot, node
         if not node:
-            fail(400, "node must be the name of a node")
+            fail_field("node", "the name of a node")
         names = [member.name for member in list_members(snapshot)]
         coverage = get_coverage(snapshot)
         # A node that has left the cluster is still known by its runs.
@@ -175,25 +183,40 @@ class ApiContext:
             if is_start:
                 self.starts.pending -= 1
         if isinstance(outcome, NoSuchJob):
-            fail(404, add_left_out(f"there is no job {outcome.job!r}", self.host.snapshot()))
+            fail_unknown_job(outcome.job, self.host.snapshot())
         if isinstance(outcome, Refused):
-            raise _make_refusal(outcome)
+            raise make_error(outcome)
         return outcome
 
 
-def _make_refusal(refused: Refused) -> ApiError:
+def fail_unknown_job(name: str, snapshot: HostSnapshot, text: str | None = None) -> NoReturn:
+    """Fail with 404, because a name or a pattern selects no job. Say if errors in the files may be the reason."""
+    text = text or f"there is no job {name!r}"
+    if snapshot.left_out_jobs is None:
+        fail(404, text, Code.UNKNOWN_JOB, job=name)
+    left_out = sorted(snapshot.left_out_jobs)[:NAMED_JOBS]
+    fail(404, f"{text}: {describe_left_out(snapshot)}", Code.UNKNOWN_JOB, job=name, left_out=left_out)
+
+
+def make_error(refused: Refused) -> ApiError:
+    """Return the error that answers a refused command."""
     if refused.invalid:
         status = 400
     elif refused.temporary:
         status = 503
     else:
         status = 409
-    fields: RefusalJson = {}
+    fields = RefusalJson(**describe_code(refused))
     if refused.admission:
         fields["admission"] = refused.admission
     if refused.repeats:
         fields["repeats"] = True
     return ApiError(status, refused.reason, fields)
+
+
+def describe_code(refused: Refused) -> CodedJson:
+    """Return the fields with the code and the values of a refused command."""
+    return Refusal(refused.reason, refused.code, refused.values).to_fields()
 
 
 def _find_reason(raw: bytes) -> str:

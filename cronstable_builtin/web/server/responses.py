@@ -11,12 +11,15 @@ from aiohttp import web
 from msgspec import Struct
 
 from cronstable_builtin.answers.common import Answer, ErrorJson, RefusalJson
+from cronstable_builtin.answers.refusals import Code, Refusal
 from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.server.routes import MAX_NUMBER
 
 LAST_TIME: Final = 4_102_444_799
 """The end of 2099."""
-TIME_FORMAT: Final = "a time from 1970 to 2099 with its offset, such as 2026-01-01T00:00:00Z"
+FIRST_YEAR: Final = 1970
+LAST_YEAR: Final = 2099
+TIME_FORMAT: Final = f"a time from {FIRST_YEAR} to {LAST_YEAR} with its offset, such as 2026-01-01T00:00:00Z"
 
 
 class CachedBody(Struct):
@@ -37,9 +40,19 @@ class ApiError(Exception):
         self.fields = fields
 
 
-def fail(status: int, reason: str) -> NoReturn:
-    """End the request with this status and ``{"error": reason}``."""
-    raise ApiError(status, reason)
+def fail(status: int, reason: str, code: Code = Code.OTHER, **values: str | int | list[str]) -> NoReturn:
+    """End the request with this status. A ``code`` is needed if a client decides by the error, or rewords it."""
+    raise ApiError(status, reason, RefusalJson(**Refusal(reason, code, values).to_fields()))
+
+
+def fail_field(name: str, expected: str) -> NoReturn:
+    """End the request because a field of its body or its query is not as ``expected``."""
+    fail(400, f"{name} must be {expected}", Code.BAD_FIELD, field=name, expected=expected)
+
+
+def fail_time(name: str) -> NoReturn:
+    """End the request because a field is not a valid time."""
+    fail(400, f"{name} must be {TIME_FORMAT}", Code.BAD_TIME, field=name, first_year=FIRST_YEAR, last_year=LAST_YEAR)
 
 
 def respond_json(value: Answer) -> web.Response:
@@ -62,8 +75,8 @@ def respond_encoded(body: bytes) -> web.Response:
 def respond_error(status: int, reason: str, fields: RefusalJson | None = None) -> web.Response:
     """Return an error response with the body ``{"error": reason}``, followed by ``fields``."""
     headers = {"WWW-Authenticate": 'Bearer realm="cronstable"'} if status == 401 else None
-    body = dumps(ErrorJson(error=reason, **(fields or RefusalJson())))
-    return web.Response(status=status, body=body, content_type="application/json", headers=headers)
+    body = ErrorJson(error=reason, **(fields or RefusalJson()))
+    return web.Response(status=status, body=dumps(body), content_type="application/json", headers=headers)
 
 
 def parse_limit(request: web.Request) -> int | None:
@@ -75,7 +88,7 @@ def parse_flag(request: web.Request, name: str) -> bool:
     """Return a boolean query parameter, or False if it is absent. Fails with 400 if it is invalid."""
     text = request.query.get(name, "false")
     if text not in ("true", "false"):
-        fail(400, f"{name} must be true or false, not {text[:80]!r}")
+        fail_field(name, f"true or false, not {text[:80]!r}")
     return text == "true"
 
 
@@ -86,7 +99,7 @@ def parse_number(request: web.Request, name: str, lowest: int, highest: int) -> 
         return None
     if not text.isascii() or not text.isdigit() or len(text) > 9 or not lowest <= int(text) <= highest:
         upper = "" if highest >= MAX_NUMBER else f" to {highest}"
-        fail(400, f"{name} must be a whole number from {lowest}{upper}, not {text[:80]!r}")
+        fail_field(name, f"a whole number from {lowest}{upper}, not {text[:80]!r}")
     return int(text)
 
 
@@ -98,7 +111,7 @@ def parse_time(request: web.Request, name: str) -> int | None:
     if (text := request.query.get(name)) is None:
         return None
     if (at := _read_time(text)) is None:
-        fail(400, f"{name} must be {TIME_FORMAT}")
+        fail_time(name)
     return at
 
 

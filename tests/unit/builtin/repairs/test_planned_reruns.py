@@ -99,7 +99,7 @@ def test_which_descendants_follow(states, always, repeated, forced):
 )
 def test_what_is_refused(states, refusal, can_force):
     said = explain_refusal(make_chain(states), force=False)
-    assert said is None if refusal is None else said.replace("2027-01-15T08:00:00Z", "T").startswith(refusal)
+    assert said is None if refusal is None else said.text.replace("2027-01-15T08:00:00Z", "T").startswith(refusal)
     assert (explain_refusal(make_chain(states), force=True) is None) == can_force
 
 
@@ -134,7 +134,8 @@ def make_plan(text):
     chain = [make_planned(names[0], state or "failed"), *(make_planned(name, "blocked") for name in names[1:])]
     refusal = explain_refusal(chain, force=False)
     needs_force = bool(refusal) and not explain_refusal(chain, force=True)
-    return RerunPlan(tuple(each.rerun for each in chain), refusal, needs_force=needs_force)
+    plan = RerunPlan(tuple(each.rerun for each in chain), needs_force=needs_force)
+    return plan if refusal is None else plan.refuse(refusal)
 
 
 @pytest.mark.parametrize(

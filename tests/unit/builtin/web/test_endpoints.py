@@ -164,7 +164,14 @@ async def test_a_job_entry_has_every_documented_field(serve: Any, host: Any, mak
         wrong = await call("GET", "/jobs?words=yes")
     assert every.json == [one.json]
     assert short == [{name: value for name, value in one.json.items() if name != "schedule_words"}] * 2
-    assert (wrong.status, wrong.json) == (400, {"error": "words must be true or false, not 'yes'"})
+    assert (wrong.status, wrong.json) == (
+        400,
+        {
+            "error": "words must be true or false, not 'yes'",
+            "code": "bad-field",
+            "values": {"field": "words", "expected": "true or false, not 'yes'"},
+        },
+    )
     assert one.json == {
         "to_repair": 1,
         "name": "back up",
@@ -363,7 +370,10 @@ async def test_the_second_start_of_a_forbid_job_is_a_conflict(serve: Any, host: 
 async def test_an_unknown_job_is_not_found(serve: Any, method: str, target: str) -> None:
     async with serve() as call:
         reply = await call(method, target)
-    assert (reply.status, reply.json) == (404, {"error": "there is no job 'zz'"})
+    assert (reply.status, reply.json) == (
+        404,
+        {"error": "there is no job 'zz'", "code": "unknown-job", "values": {"job": "zz"}},
+    )
 
 
 async def test_runs_are_newest_first_with_figures(serve: Any, host: Any, make_job: Any) -> None:
@@ -619,7 +629,10 @@ async def test_unknown_paths_and_wrong_methods_are_json_errors(serve: Any) -> No
         missing = await call("GET", "/metric")
         wrong = await call("PUT", "/jobs")
         get_start = await call("GET", "/jobs/a/start")
-    assert (missing.status, missing.json) == (404, {"error": "there is no /metric"})
+    assert (missing.status, missing.json) == (
+        404,
+        {"error": "there is no /metric", "code": "no-route", "values": {"path": "/metric"}},
+    )
     assert wrong.status == get_start.status == 405
     assert wrong.headers["allow"] == "GET, HEAD, OPTIONS"
     assert get_start.headers["allow"] == "OPTIONS, POST"

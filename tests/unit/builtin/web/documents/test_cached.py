@@ -84,7 +84,7 @@ async def test_a_cached_body_still_needs_a_token(serve: Any, host: Any, make_job
             wrong = await call("GET", path, {"Authorization": "Bearer sesam"})
             assert allowed[0][0][""] == "HTTP/1.1 200 OK"
             assert (without.status, wrong.status) == (401, 401)
-            assert without.json == wrong.json == {"error": "a valid token is needed"}
+            assert without.json == wrong.json == {"error": "a valid token is needed", "code": "token-needed"}
 
 
 async def test_slow_clients_each_get_the_complete_body(serve: Any, host: Any, make_job: Any) -> None:

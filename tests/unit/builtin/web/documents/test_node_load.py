@@ -178,7 +178,10 @@ async def test_state_reports_the_store_status_or_404(serve: Any, host: Any) -> N
         info = StoreInfo("filesystem", Topology.SHARED, "/mnt/x")
         host.set(state=StateStatus("filesystem", info, "No space left on device"))
         lost = await call("GET", "/state")
-    assert (none.status, none.json) == (404, {"error": "there is no state section in the configuration"})
+    assert (none.status, none.json) == (
+        404,
+        {"error": "there is no state section in the configuration", "code": "wrong-node"},
+    )
     assert shown.json["open"] is False
     assert (shown.json["error"], shown.json["on_store_unavailable"]) == ("/mnt/x: no such directory", "fail-closed")
     assert shown.json["dropped_writes"] == {"run-record": 2}

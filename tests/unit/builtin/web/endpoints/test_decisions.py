@@ -101,7 +101,10 @@ async def test_decisions_are_404_for_an_unknown_job_and_empty_for_a_new_one(
         gone = await call("GET", "/jobs/gone/decisions")
         empty = await call("GET", f"/jobs/{quote('a/b 50%', safe='')}/decisions")
         posted = await call("POST", "/jobs/gone/decisions")
-    assert (gone.status, gone.json) == (404, {"error": "there is no job 'gone'"})
+    assert (gone.status, gone.json) == (
+        404,
+        {"error": "there is no job 'gone'", "code": "unknown-job", "values": {"job": "gone"}},
+    )
     assert (empty.status, empty.json) == (200, {"job": "a/b 50%", "decisions": []})
     assert posted.status == 405
 

@@ -53,7 +53,7 @@ async def test_a_missing_or_wrong_token_is_401_without_details(serve: Any, heade
         reply = await call("GET", "/jobs", headers)
         nowhere = await call("GET", "/nowhere", headers)
     assert reply.status == nowhere.status == 401
-    assert reply.json == nowhere.json == {"error": "a valid token is needed"}
+    assert reply.json == nowhere.json == {"error": "a valid token is needed", "code": "token-needed"}
     assert reply.headers["www-authenticate"] == 'Bearer realm="cronstable"'
 
 

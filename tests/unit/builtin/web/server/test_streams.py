@@ -311,7 +311,10 @@ async def test_logs_report_no_output_and_404_for_an_unknown_job(
         missing = await call("GET", "/jobs/b/logs")
         wrong = await call("GET", "/jobs/a/logs?run=")
         head = await call("HEAD", "/jobs/a/logs")
-    assert (missing.status, missing.json) == (404, {"error": "there is no job 'b'"})
+    assert (missing.status, missing.json) == (
+        404,
+        {"error": "there is no job 'b'", "code": "unknown-job", "values": {"job": "b"}},
+    )
     assert wrong.status == 400
     assert (head.status, head.headers["content-type"], head.body) == (200, "text/event-stream", b"")
 

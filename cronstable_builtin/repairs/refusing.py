@@ -1,0 +1,13 @@
+"""Turns a refusal with a code into the outcome of a command."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from cronstable.plugin.contract.commands import Refused
+from cronstable_builtin.answers.refusals import Refusal
+
+
+def refuse(refusal: Refusal, *, temporary: bool = False, admission: Literal["wait", "skip"] | None = None) -> Refused:
+    """Return the outcome for a refusal. The options are as in ``Refused``."""
+    return Refused(refusal.text, temporary=temporary, admission=admission, code=refusal.code, values=refusal.values)
