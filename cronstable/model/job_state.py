@@ -247,12 +247,14 @@ def select_deciding(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:
 
     They also do so together with the rows of other nodes. So a row is dropped only for a later one that covers it.
     """
-    rows = _skip_to_recovery(rows)
-    if len(rows) == 1:
-        return tuple(rows)
-    kept = _select_covering(rows)
-    if any(map(had_nothing_to_do, rows)):
-        kept += _select_for_settling(rows, kept)
+    recent = _skip_to_recovery(rows)
+    last_idle = next(filter(had_nothing_to_do, reversed(rows)), None)
+    if len(recent) == 1 and last_idle is None:
+        return tuple(recent)
+    kept = _select_covering(recent)
+    if last_idle is not None:
+        kept += _select_for_settling(recent, kept)
+        kept.append(last_idle)  # It shows the next selection that this job's failures can be settled.
     ids = set(map(id, kept))
     return tuple(row for row in rows if id(row) in ids)
 
@@ -271,7 +273,6 @@ def _select_for_settling(rows: Sequence[RunRecord], covering: Sequence[RunRecord
     # A settled failure is among the `covering` rows, because it still holds the job.
     by_work = {_name_work(row): row for row in settling}
     kept += filter(None, (by_work.get(_name_work(row)) for row in covering))
-    kept.append(next(filter(had_nothing_to_do, reversed(rows))))  # It makes the next selection keep these rows too.
     return kept
 
 

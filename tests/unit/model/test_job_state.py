@@ -75,6 +75,58 @@ def test_a_run_without_a_time_releases_a_job_whose_occurrence_stays_failed():
     assert (state.failure, state.held) == (rows[0], None)
 
 
+def add_idle_runs(story):
+    """Like ``make_rows``. ``idle`` is a first attempt that had nothing to do, and ``settle`` is a further one."""
+    words = story.split()
+    rows = make_rows(story.replace("idle", "success").replace("settle", "success"))
+    for index, (word, row) in enumerate(zip(words, rows, strict=True)):
+        if word.startswith(("idle", "settle")):
+            key = replace(row.key, attempt=int(word.startswith("settle")))
+            rows[index] = replace(row, key=key, outcome=Outcome.SKIPPED, skip_reason="nothing-to-do")
+    return rows
+
+
+@pytest.mark.parametrize(
+    ("story", "failure", "missed", "held"),
+    [
+        ("idle:1", None, None, None),
+        ("failure:1 idle:2", 0, None, 0),
+        ("failure:1 settle:2", 0, None, 0),
+        ("failure:1 settle:1", None, None, 0),
+        ("failure:1 settle:1+", 0, None, 0),
+        ("failure:1 settle", 0, None, 0),
+        ("failure:1 settle:1 failure:1", 2, None, 2),
+        ("failure:1 failure:2 settle:2", 0, None, 1),
+        ("failure:1 failure:2 settle:1", 1, None, 1),
+        ("failure:1 failure:2 settle:2 settle:1", None, None, 1),
+        ("failure idle", 0, None, 0),
+        ("failure settle", None, None, 0),
+        ("interrupted:1 settle:1", None, None, 0),
+        ("missed:1 idle:2", None, 0, None),
+        ("missed:1 settle:1", None, None, None),
+    ],
+)
+def test_a_run_with_nothing_to_do_settles_only_its_own_work(story, failure, missed, held):
+    state = judge_job(rows := add_idle_runs(story), holds=True)
+    assert [row and rows.index(row) for row in (state.failure, state.missed, state.held)] == [failure, missed, held]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_deciding_rows_keep_the_failures_that_count_again_after_a_settled_one(seed):
+    rng = random.Random(seed)
+    for _ in range(100):
+        words, night = ["idle:1", "idle:1"], 1
+        for kind in rng.choices(["failure", "interrupted", "idle", "settle", "success"], [6, 2, 3, 8, 1], k=25):
+            night += rng.random() < 0.3
+            words.append(kind + rng.choice([f":{night}", f":{night}", f":{rng.randint(1, night)}", ""]))
+        rows, kept = add_idle_runs(" ".join(words)), ()
+        for count, row in enumerate(rows, 1):
+            kept = select_deciding([*kept, row])
+            for keys in ({"holds": True}, {"needs_time": True}):
+                found, true = judge_job(kept, **keys), judge_job(rows[:count], **keys)
+                assert (found.failure, found.held) == (true.failure, true.held), words[:count]
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_two_nodes_that_keep_only_the_deciding_rows_know_the_state(seed):
     rng = random.Random(seed)
