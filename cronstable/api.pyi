@@ -147,6 +147,7 @@ from cronstable.plugin.contract.commands import CommandOutcome as CommandOutcome
 from cronstable.plugin.contract.commands import DismissOccurrences as DismissOccurrences
 from cronstable.plugin.contract.commands import Done as Done
 from cronstable.plugin.contract.commands import Drain as Drain
+from cronstable.plugin.contract.commands import MuteJobs as MuteJobs
 from cronstable.plugin.contract.commands import NoSuchJob as NoSuchJob
 from cronstable.plugin.contract.commands import Pause as Pause
 from cronstable.plugin.contract.commands import PauseJobs as PauseJobs
@@ -159,6 +160,7 @@ from cronstable.plugin.contract.commands import ResumeJobs as ResumeJobs
 from cronstable.plugin.contract.commands import Shutdown as Shutdown
 from cronstable.plugin.contract.commands import StartRun as StartRun
 from cronstable.plugin.contract.commands import Undrain as Undrain
+from cronstable.plugin.contract.commands import UnmuteJobs as UnmuteJobs
 from cronstable.plugin.contract.election import Adjustable as Adjustable
 from cronstable.plugin.contract.election import Election as Election
 from cronstable.plugin.contract.election import ElectionContext as ElectionContext

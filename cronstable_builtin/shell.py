@@ -54,7 +54,12 @@ class ShellSettings(Struct, frozen=True):
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
     """Provide the ``shell`` reporter."""
     yield NotifierBackend(
-        name="shell", factory="cronstable_builtin.shell:make", schema=SCHEMA, parse=parse, list_variables=list_variables
+        name="shell",
+        factory="cronstable_builtin.shell:make",
+        schema=SCHEMA,
+        parse=parse,
+        list_variables=list_variables,
+        unmuted_hooks=("onFailure", "onPermanentFailure", "onLate"),  # The command of a hook may clean up.
     )
 
 

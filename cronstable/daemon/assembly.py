@@ -78,6 +78,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.job_versions.load,
             parts.run_history.follow_reload,
             parts.pause_tracker.load,
+            parts.mute_tracker.load,
             parts.gate.load,
             parts.scheduler.load,
             # The new jobs are in force now. The later calls may record rows, which the features observe.
@@ -94,10 +95,12 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.report_sender.load,
             parts.alert_grouper.load,
             parts.alert_sender.keeper.edits.load,
+            parts.untold_finder.load,
             parts.reboot_jobs.wake,
         ],
         restore_steps=[
             parts.pause_tracker.wait_restored,
+            parts.mute_tracker.wait_restored,
             parts.job_versions.wait_current,
             parts.run_history.wait_restored,
             # The peers may know what became of the runs in this node's old run list.
@@ -122,6 +125,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.run_list_watch.wake,
             parts.lost_group_finder.note_new_leader,
             parts.alert_sender.keeper.edits.wake,
+            parts.untold_finder.wake,
             *added.on_leadership_change,
         ],
         on_stop=[
@@ -150,6 +154,7 @@ def _list_service_loops(parts: Components) -> list[Step]:
         parts.old_streams.run,
         parts.run_history.run,
         parts.pause_tracker.run,
+        parts.mute_tracker.run,
         parts.stored_waits.run,
         parts.counter_store.run,
         parts.manifest_writer.run,
@@ -179,6 +184,7 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.alert_sender.keeper.run,
         parts.alert_sender.keeper.edits.run,
         parts.lost_group_finder.run,
+        parts.untold_finder.run,
         parts.cluster_events.watch_leader,
         parts.counter_store.end_restore,
         parts.job_visitor.resume_waits,

@@ -346,6 +346,7 @@ class Daemon:
             reboot_pending=parts.reboot_jobs.pending,
             reboot_ran=parts.reboot_jobs.ran,
             paused=parts.pause_tracker.in_force,
+            muted=parts.mute_tracker.in_force,
             retries=parts.retry_manager.pending,
             resources=self._active.get_usage(),
             queued=self._active.queued | (frozenset() if has_left else parts.admission_controller.queued),

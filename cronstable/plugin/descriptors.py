@@ -95,6 +95,7 @@ class NotifierBackend:
     ``closes_incidents``: the notifier implements ``ClosesIncidents``.
     ``list_variables(settings)`` names the template variables that the section's messages use, such as ``message``. The
     host decides from them whether a message can show a ``Report.group``. Without it, the notifier gets no groups.
+    ``unmuted_hooks``: the hooks whose reports the notifier gets while their job is muted, such as ``onFailure``.
     """
 
     name: str
@@ -105,6 +106,7 @@ class NotifierBackend:
     check: Callable[[Any], Iterable[Problem]] | None = None
     closes_incidents: bool = False
     list_variables: Callable[[Any], Iterable[str]] | None = None
+    unmuted_hooks: tuple[str, ...] = ()
     api: tuple[int, int] = API_VERSION
 
 

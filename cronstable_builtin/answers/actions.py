@@ -118,11 +118,20 @@ class PauseEffectsJson(TypedDict, total=False):
     hidden_blocks: Annotated[int, Meta(description="How many more it stops, which the token does not reach.")]
 
 
-class PausedJson(PauseEffectsJson):
+class ChangeJson(PauseEffectsJson, total=False):
+    count: int
+    confirmed: bool
+    message: str
+
+
+class PausedJson(ChangeJson):
     paused: PauseStateJson | None
-    count: NotRequired[int]
-    confirmed: NotRequired[bool]
-    message: NotRequired[str]
+
+
+class MutedJson(ChangeJson):
+    """`shortens` and `keeps` are about mutes. `confirmed` means that each node that is up has the change."""
+
+    muted: PauseStateJson | None
 
 
 class DrainedJson(TypedDict):
@@ -150,6 +159,8 @@ class ActionJson(TypedDict):
             "confirm",
             "pause",
             "resume",
+            "mute",
+            "unmute",
             "drain",
             "undrain",
             "shutdown",

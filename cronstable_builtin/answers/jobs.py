@@ -162,6 +162,7 @@ class JobExtrasJson(_Except, total=False):
     parents: list[str]
     hidden_descendants: list[str]
     paused_ancestors: list[JobsPauseJson]
+    muted: PauseStateJson
     pools: list[str]
     waiting: list[WaitingAttemptJson]
     retry: RetryJson

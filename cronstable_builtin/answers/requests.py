@@ -63,13 +63,16 @@ class DismissJson(_Range, total=False):
     node: _NodeName | None
 
 
-class PauseJson(ReasonJson, total=False):
-    """Give `durationSeconds` or `until`, but not both. Without them, the pause lasts an hour."""
-
+class _LengthJson(ReasonJson, total=False):
     durationSeconds: Annotated[float, Meta(ge=1, le=MAX_PAUSE_SECONDS)]
     until: Time
     note: Annotated[str, Meta(max_length=MAX_NOTE_LENGTH)]
     by: Annotated[str, Meta(max_length=MAX_NAME_LENGTH)]
+
+
+class PauseJson(_LengthJson, total=False):
+    """Give `durationSeconds` or `until`, but not both. Without them, the pause lasts an hour."""
+
     protect: Annotated[bool, Meta(description="Only a token without `jobs` may then shorten or resume the pause.")]
 
 
@@ -81,10 +84,14 @@ class ResumeJobsJson(ReasonJson, total=False):
     all: bool
     tags: Annotated[list[str], Meta(description="Only the jobs that now have one of these tags. It may stand alone.")]
     dryRun: bool
-    keepOthers: Annotated[bool, Meta(description="With `all`: a job keeps its own pause.")]
+    keepOthers: Annotated[bool, Meta(description="With `all`: a job keeps its own pause or mute.")]
 
 
 class PauseJobsJson(ResumeJobsJson, PauseJson):
+    """Give `jobs` and `patterns`, or else `all`. Give `durationSeconds` or `until`, or neither for an hour."""
+
+
+class MuteJobsJson(ResumeJobsJson, _LengthJson):
     """Give `jobs` and `patterns`, or else `all`. Give `durationSeconds` or `until`, or neither for an hour."""
 
 
@@ -94,5 +101,5 @@ class DrainJson(ReasonJson, total=False):
 
 LENIENT_BODIES: Final = (ReasonJson, StartJson)
 """The bodies whose unknown fields are ignored, because webhooks send their own payloads."""
-REQUIRED_BODIES: Final = (RerunJobsJson, RerunStepJson, DismissJson, ResumeJobsJson, PauseJobsJson)
+REQUIRED_BODIES: Final = (RerunJobsJson, RerunStepJson, DismissJson, ResumeJobsJson, PauseJobsJson, MuteJobsJson)
 """The bodies that cannot be left out."""

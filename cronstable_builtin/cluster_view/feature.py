@@ -73,6 +73,7 @@ class ClusterViewFeature:
             state=core.state_client,
             exchange=core.daemon_host.find_exchange,
             pauses=core.pause_tracker,
+            mutes=core.mute_tracker,
             differences=self.differences,
             clock=core.clock,
             ids=core.ids,

@@ -32,6 +32,7 @@ from cronstable.plugin.contract.commands import (
     DismissOccurrences,
     Done,
     Drain,
+    MuteJobs,
     NoSuchJob,
     Pause,
     PauseJobs,
@@ -42,12 +43,14 @@ from cronstable.plugin.contract.commands import (
     ResumeJobs,
     StartRun,
     Undrain,
+    UnmuteJobs,
 )
 from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.control.actions.log import ActionLog
 from cronstable_builtin.control.cancel_commands import CancelCommands
 from cronstable_builtin.control.drain_commands import DrainCommands
 from cronstable_builtin.control.idempotent_starts import IdempotentStarts
+from cronstable_builtin.control.mute_commands import MuteCommands
 from cronstable_builtin.control.pause_commands import PauseCommands
 from cronstable_builtin.control.pool_permits import PoolPermits
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
@@ -73,6 +76,7 @@ class CommandExecutor(RunObserver, CommandAdviser):
     _reruns: RerunCommands
     _dismissals: DismissCommands
     _pause_commands: PauseCommands
+    _mute_commands: MuteCommands
     _drain_commands: DrainCommands
     _cancel_commands: CancelCommands
     _pinned: PinnedJobs
@@ -110,6 +114,10 @@ class CommandExecutor(RunObserver, CommandAdviser):
             outcome = await self._dismissals.do(command, by.label)
         elif isinstance(command, CancelRun):
             outcome = await self._cancel_commands.cancel(command, by.label)
+        elif isinstance(command, MuteJobs) and command.protect:
+            outcome = Refused("a mute cannot be protected", invalid=True)
+        elif isinstance(command, MuteJobs | UnmuteJobs):  # They derive from the commands of the next case.
+            outcome = await self._mute_commands.do(command, by)
         elif isinstance(command, Pause | Resume | PauseJobs | ResumeJobs):
             outcome = await self._pause_commands.do(command, by)
         elif isinstance(command, Drain | Undrain):

@@ -17,6 +17,7 @@ from cronstable_builtin.control.drain_commands import DrainCommands
 from cronstable_builtin.control.giving_way import GivingWay
 from cronstable_builtin.control.idempotency_stores import KeyStores
 from cronstable_builtin.control.idempotent_starts import IdempotentStarts
+from cronstable_builtin.control.mute_commands import MuteCommands
 from cronstable_builtin.control.pause_commands import PauseCommands
 from cronstable_builtin.control.pool_permits import PoolPermits
 from cronstable_builtin.monitors.feature import MonitorsFeature
@@ -73,6 +74,7 @@ class ControlFeature:
             reruns=repairs.rerun_commands,
             dismissals=repairs.dismiss_commands,
             pause_commands=_build_pause_commands(core, view),
+            mute_commands=_build_mute_commands(core, view),
             drain_commands=drain_commands,
             cancel_commands=_build_cancel_commands(core, view),
             pinned=monitors.pinned_jobs,
@@ -113,6 +115,20 @@ def _build_pause_commands(core: Components, view: ClusterViewFeature) -> PauseCo
         state=core.state_client,
         pauses=core.pause_tracker,
         status_exchange=view.status_exchange,
+        clock=core.clock,
+        ids=core.ids,
+    )
+
+
+def _build_mute_commands(core: Components, view: ClusterViewFeature) -> MuteCommands:
+    return MuteCommands(
+        loaded=core.loaded_config,
+        cluster=core.cluster_manager,
+        claims=core.claim_log_client,
+        state=core.state_client,
+        pauses=core.mute_tracker,
+        status_exchange=view.status_exchange,
+        runs=view.shared_runs,
         clock=core.clock,
         ids=core.ids,
     )

@@ -90,9 +90,11 @@ class LatenessWatch(RunObserver):
             self._record_span(job, Check.LONG_RUN, record.started_at, record.duration)
         if (present := self._gate.find_job(job.name)) is None:
             return
-        may_close_page = record.outcome is Outcome.SUCCESS and self._hooks.has_late_page(present)
-        if self._loaded.stopping or may_close_page:
-            self._tasks.start_soon(self._check_soon, present, may_close_page)
+        # A page closes at once, and the end of a mute must not tell of a breach that is over.
+        is_awaited = self._hooks.has_late_page(present) or "onLate" in self._hooks.list_held(present)
+        may_end_breach = record.outcome is Outcome.SUCCESS and is_awaited
+        if self._loaded.stopping or may_end_breach:
+            self._tasks.start_soon(self._check_soon, present, may_end_breach)
 
     async def _check_soon(self, job: Job, has_succeeded: bool) -> None:
         """Check a job once all observers have its last row."""

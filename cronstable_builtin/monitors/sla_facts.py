@@ -10,6 +10,7 @@ from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
+from cronstable.engine.state.rules.versions import find_return
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.job import Job
 from cronstable_builtin.monitors.rules import sla_times
@@ -48,7 +49,7 @@ class SlaFactReader:
         added_at: float = versions[0].since if versions else 0
         if not added_at or self._is_per_node(job):
             added_at = max(added_at, min(watched_since, sla_times.find_first_time(runs)))
-        floor = max(known_since, sla_times.find_return(versions))
+        floor = max(known_since, find_return(versions))
         success = self._limit(max(floor, runs.last_success or added_at), now)
         owed_after = max(floor, added_at, sla_times.find_schedule_start(versions), sla_times.find_last_start(runs))
         due = sla_times.find_due(job.schedule, pauses, self._limit(owed_after, now), now)

@@ -74,6 +74,20 @@ COMMANDS: Final = {
         Task.WORK, 6, "pause the schedules of jobs for a while", "cronstable_builtin.remote.control:pause_command"
     ),
     "resume": Subcommand(Task.WORK, 7, "resume paused jobs", "cronstable_builtin.remote.control:resume_command"),
+    "mute": Subcommand(
+        Task.WORK,
+        8,
+        "hold back the alerts of jobs for a while",
+        "cronstable_builtin.remote.mute:mute_command",
+        replaceable=True,
+    ),
+    "unmute": Subcommand(
+        Task.WORK,
+        9,
+        "end a mute, and tell what still fails",
+        "cronstable_builtin.remote.mute:unmute_command",
+        replaceable=True,
+    ),
     "diff": Subcommand(
         Task.WRITE, 4, "compare a node's jobs with a configuration", "cronstable_builtin.remote.diff:diff_command"
     ),

@@ -1,4 +1,4 @@
-"""The commands ``pause``, ``resume``, ``drain`` and ``undrain``."""
+"""The commands ``pause``, ``resume``, ``drain`` and ``undrain``. ``mute.py`` uses the public helpers."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
-from typing import Final
+from typing import Final, TypeVar
 
 import click
 
@@ -16,7 +16,7 @@ from cronstable.cli.terminal import convert_times, format_time, is_terminal, san
 from cronstable.cron.lengths import parse_length
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_builtin.answers.actions import DrainedJson, PausedJson
+from cronstable_builtin.answers.actions import ChangeJson, DrainedJson, PausedJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
@@ -30,17 +30,19 @@ MAX_OTHER_ANSWERS: Final = 150
 """How often in a row another node may answer while ``--wait`` looks for the drained one behind a load balancer."""
 _SINGLE_UNIT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(min|[smhdw]?)", re.IGNORECASE)
 """The spellings that only ``--for`` accepts: no unit, ``min``, a space before the unit, and upper case."""
+_ENDING_VERBS: Final = ("resume", "unmute")
+_Answer = TypeVar("_Answer", bound=ChangeJson)
 
-_jobs_argument = click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
-_all_option = click.option("--all", "is_all", is_flag=True, help="Select every job.")
+jobs_argument = click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
+all_option = click.option("--all", "is_all", is_flag=True, help="Select every job.")
 _strict_option = click.option("--strict", is_flag=True, help="Exit with 1 if the cluster's leader has not confirmed.")
-_json_option = click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
+json_option = click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
 
 
 @click.command("pause", epilog=EPILOG)
-@_jobs_argument
+@jobs_argument
 @node_options
-@_all_option
+@all_option
 @tag_option
 @click.option("--for", "length", metavar="LENGTH", help="The length of the pause, such as 90s, 1h30m or 2d.")
 @click.option("--until", metavar="T", help="The end of the pause: a time of day, or a date and time.")
@@ -48,7 +50,7 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="Print the r
 @click.option("--protect", is_flag=True, help="Let only a token without `jobs` shorten or resume this pause.")
 @click.option("-y", "--yes", is_flag=True, help="Ask no question. With --all: replace the jobs' own pauses too.")
 @_strict_option
-@_json_option
+@json_option
 def pause_command(
     jobs: tuple[str, ...],
     node: NodeClient,
@@ -82,36 +84,50 @@ def pause_command(
 
     Exit code: 0 on success, 1 if the request fails or a job is unknown, 2 for wrong usage.
     """
-    if length is not None and until is not None:
-        raise click.UsageError("--for and --until cannot be used together")
     body: dict[str, Json] = {} if note is None else {"note": note}
     if protect:
         body["protect"] = True
-    if length is not None:
-        body["durationSeconds"] = _parse_for(length)
-    selection = _select(node, jobs, tags, is_all)
-    zone = choose_shown_zone(_fetch_shown_entry(node, jobs, selection))
-    if until is not None:
-        moment, is_local = _parse_until(node, None if selection else jobs[0], until)
-        body["until"] = moment.astimezone(UTC).isoformat()
-        if is_local:
-            zone = moment.tzinfo
-    response, accepted = _send(node, "pause", jobs, selection, body, yes=yes)
+    body |= read_length(length, until)
+    selection = select(node, jobs, tags, is_all)
+    end_keys, zone = read_end(node, jobs, selection, until)
+    response, accepted = send(node, PausedJson, "pause", jobs, selection, body | end_keys, yes=yes)
     paused = to_object(response.get("paused"))
     end = format_time(paused.get("until"), zone) if paused else ""
-    text = f"paused {_name_jobs(jobs, response)}"
+    text = f"paused {name_jobs(jobs, response)}"
     if end:
         text += f" until {end}"
-    if length is None and until is None and is_terminal():
-        text += " (one hour; --for sets another length)"
-    _print(response, as_json, text)
-    _show_other_pauses(response, "pause", accepted)
+    show_answer(response, as_json, text + name_default(length, until))
+    show_others(response, "pause", accepted)
     if not as_json:
         _show_effects(node, Selection(jobs, tags), response)
-    return _choose_exit_code(response, strict=strict)
+    return choose_exit_code(response, strict=strict)
 
 
-def _fetch_shown_entry(node: NodeClient, jobs: Sequence[str], selection: dict[str, Json]) -> JobJson:
+def read_length(length: str | None, until: str | None) -> dict[str, Json]:
+    """Return the key of a request for ``--for``, if that is given."""
+    if length is not None and until is not None:
+        raise click.UsageError("--for and --until cannot be used together")
+    return {} if length is None else {"durationSeconds": _parse_for(length)}
+
+
+def read_end(
+    node: NodeClient, jobs: Sequence[str], selection: dict[str, Json], until: str | None
+) -> tuple[dict[str, Json], tzinfo | None]:
+    """Return the key of a request for ``--until``, if that is given, and the zone in which to show the end."""
+    zone = choose_shown_zone(fetch_shown_entry(node, jobs, selection))
+    if until is None:
+        return {}, zone
+    moment, is_local = _parse_until(node, None if selection else jobs[0], until)
+    return {"until": moment.astimezone(UTC).isoformat()}, moment.tzinfo if is_local else zone
+
+
+def name_default(length: str | None, until: str | None) -> str:
+    """Return the words that tell a terminal of the default length, if that applies."""
+    is_default = length is None and until is None
+    return " (one hour; --for sets another length)" if is_default and is_terminal() else ""
+
+
+def fetch_shown_entry(node: NodeClient, jobs: Sequence[str], selection: dict[str, Json]) -> JobJson:
     """Fetch the entry of a single job for the text on a terminal. It is empty in each other case."""
     if is_terminal() and not selection:
         with suppress(NodeError):  # A token may be allowed to pause jobs, but not to view them.
@@ -128,19 +144,19 @@ def _show_effects(node: NodeClient, selection: Selection, response: PausedJson) 
             click.echo(f"cronstable: {sanitize(text)}", err=True)
 
 
-def _choose_exit_code(response: PausedJson, *, strict: bool) -> int:
+def choose_exit_code(response: ChangeJson, *, strict: bool) -> int:
     return FAILED if strict and response.get("confirmed") is False else OK
 
 
 @click.command("resume", epilog=EPILOG)
-@_jobs_argument
+@jobs_argument
 @node_options
 @reason_option
-@_all_option
+@all_option
 @tag_option
 @click.option("-y", "--yes", is_flag=True, help="With --all: end the jobs' own pauses too, without a question.")
 @_strict_option
-@_json_option
+@json_option
 def resume_command(
     jobs: tuple[str, ...],
     tags: tuple[str, ...],
@@ -161,64 +177,72 @@ def resume_command(
 
     Exit code: 0 even if a job was not paused, 1 if the request fails or a job is unknown, 2 for wrong usage.
     """
-    selection = _select(node, jobs, tags, is_all)
-    entry = _fetch_shown_entry(node, jobs, selection)
-    response, accepted = _send(node, "resume", jobs, selection, {}, yes=yes or not is_all)
-    text = f"resumed {_name_jobs(jobs, response)}"
+    selection = select(node, jobs, tags, is_all)
+    entry = fetch_shown_entry(node, jobs, selection)
+    response, accepted = send(node, PausedJson, "resume", jobs, selection, {}, yes=yes or not is_all)
+    text = f"resumed {name_jobs(jobs, response)}"
     if entry and not entry.get("paused"):
         text = f"{jobs[0]} was not paused"
-    _print(response, as_json, text)
-    _show_other_pauses(response, "resume", accepted)
-    return _choose_exit_code(response, strict=strict)
+    show_answer(response, as_json, text)
+    show_others(response, "resume", accepted)
+    return choose_exit_code(response, strict=strict)
 
 
-def _send(
-    node: NodeClient, verb: str, jobs: Sequence[str], selection: dict[str, Json], body: dict[str, Json], *, yes: bool
-) -> tuple[PausedJson, str | None]:
-    """Send a pause or a resume. Return the answer, and the warning that the user has accepted before, if any."""
+def send(
+    node: NodeClient,
+    kind: type[_Answer],
+    verb: str,
+    jobs: Sequence[str],
+    selection: dict[str, Json],
+    body: dict[str, Json],
+    *,
+    yes: bool,
+) -> tuple[_Answer, str | None]:
+    """Send the command ``verb``. Return the answer, and the warning that the user has accepted before, if any."""
     path = f"/{verb}" if selection else build_job_path(jobs[0], f"/{verb}")
 
-    def send(options: dict[str, Json]) -> tuple[PausedJson, str | None]:
+    def send_with(options: dict[str, Json]) -> tuple[_Answer, str | None]:
         accepted = None
         if not yes and can_ask():
-            accepted = _confirm_shortening(node, verb, (selection or {"jobs": [*jobs]}) | options)
-        return _post(node, path, selection | options or None), accepted
+            accepted = _confirm_shortening(node, kind, verb, (selection or {"jobs": [*jobs]}) | options)
+        return _post(node, kind, path, selection | options or None), accepted
 
     if selection.get("all") and not yes:
         try:
-            return send(body | {"keepOthers": True})
+            return send_with(body | {"keepOthers": True})
         except ErrorResponse as error:
             if "unknown key 'keepOthers'" not in error.message:
                 raise
             # A node before 2.9 cannot keep a pause. It has changed nothing yet.
-    return send(body)
+    return send_with(body)
 
 
-def _confirm_shortening(node: NodeClient, verb: str, body: dict[str, Json]) -> str | None:
+def _confirm_shortening(node: NodeClient, kind: type[ChangeJson], verb: str, body: dict[str, Json]) -> str | None:
     """Ask if the command would shorten or end another pause. Return the warning that the user has accepted."""
     try:
-        plan = node.post(PausedJson, f"/{verb}", body | {"dryRun": True})
+        plan = node.post(kind, f"/{verb}", body | {"dryRun": True})
     except ErrorResponse:
         return None  # The node is older than 2.8, or the real request gets the same refusal.
     if not plan.get("shortens"):
         return None
     _warn(plan)
-    if not click.confirm("Shorten it?" if verb == "pause" else "Resume anyway?", err=True):
+    question = f"{verb.capitalize()} anyway?" if verb in _ENDING_VERBS else "Shorten it?"
+    if not click.confirm(question, err=True):
         raise Declined("nothing was changed")
     return plan.get("warning")
 
 
-def _show_other_pauses(response: PausedJson, verb: str, accepted: str | None) -> None:
-    """Name the pauses that the command has ended or kept. The user has already seen the warning ``accepted``."""
+def show_others(response: ChangeJson, verb: str, accepted: str | None) -> None:
+    """Name the pauses or mutes that the command has ended or kept. The user has seen the warning ``accepted``."""
     if response.get("warning") != accepted:
         _warn(response)
-    if kept := name_kept(response, with_remedy=verb == "resume"):
+    if kept := name_kept(response, remedy=verb if verb in _ENDING_VERBS else None):
         click.echo(f"cronstable: {convert_times(sanitize(kept), UTC)}", err=True)
 
 
-def _post(node: NodeClient, path: str, body: dict[str, Json] | None) -> PausedJson:
+def _post(node: NodeClient, kind: type[_Answer], path: str, body: dict[str, Json] | None) -> _Answer:
     try:
-        return node.post(PausedJson, path, body)
+        return node.post(kind, path, body)
     except ErrorResponse as error:
         for key, option in (("tags", "--tag"), ("protect", "--protect")):
             if f"unknown key {key!r}" in error.message:
@@ -226,12 +250,12 @@ def _post(node: NodeClient, path: str, body: dict[str, Json] | None) -> PausedJs
         raise
 
 
-def _warn(response: PausedJson) -> None:
+def _warn(response: ChangeJson) -> None:
     if warning := response.get("warning"):
         click.echo(f"cronstable: warning: {convert_times(sanitize(warning), UTC)}", err=True)
 
 
-def _select(node: NodeClient, jobs: Sequence[str], tags: Sequence[str], is_all: bool) -> dict[str, Json]:
+def select(node: NodeClient, jobs: Sequence[str], tags: Sequence[str], is_all: bool) -> dict[str, Json]:
     """Return the keys that select the jobs in a request, or nothing for a single job."""
     if tags and is_all:
         raise click.UsageError("give either --tag or --all")
@@ -249,7 +273,7 @@ def _select(node: NodeClient, jobs: Sequence[str], tags: Sequence[str], is_all: 
     return {"jobs": [job for job in jobs if job not in patterns], "patterns": [*patterns]}
 
 
-def _name_jobs(jobs: Sequence[str], response: PausedJson) -> str:
+def name_jobs(jobs: Sequence[str], response: ChangeJson) -> str:
     count = response.get("count")
     if count is None:
         return jobs[0]
@@ -263,7 +287,7 @@ def _name_jobs(jobs: Sequence[str], response: PausedJson) -> str:
 @reason_option
 @click.option("--wait", is_flag=True, help="Return only when the node has no active run.")
 @click.option("--force", is_flag=True, help="Drain the node even if no other node can lead.")
-@_json_option
+@json_option
 def drain_command(node: NodeClient, wait: bool, force: bool, as_json: bool) -> None:
     """Make the given node hand leadership over and stop competing for it.
 
@@ -282,7 +306,7 @@ def drain_command(node: NodeClient, wait: bool, force: bool, as_json: bool) -> N
         click.echo(f"drained {name}; waiting for {_count_runs(response)}", err=True)
         response = response | _wait_until_idle(node, response.get("node"))
     activity = "is idle" if response.get("idle") else f"still has {_count_runs(response)}"
-    _print(response, as_json, f"drained {name}, which {activity}")
+    show_answer(response, as_json, f"drained {name}, which {activity}")
 
 
 def _wait_until_idle(node: NodeClient, name: str | None) -> DrainedJson:
@@ -307,7 +331,7 @@ def _count_runs(response: DrainedJson) -> str:
 @click.command("undrain", epilog=EPILOG)
 @node_options
 @reason_option
-@_json_option
+@json_option
 def undrain_command(node: NodeClient, as_json: bool) -> None:
     """Let the given node compete for leadership again.
 
@@ -317,10 +341,10 @@ def undrain_command(node: NodeClient, as_json: bool) -> None:
     Exit code: 0 even if the node was not drained, 1 if the request fails, 2 for wrong usage.
     """
     response = node.post(DrainedJson, "/undrain")
-    _print(response, as_json, f"undrained {sanitize(response.get('node'))}")
+    show_answer(response, as_json, f"undrained {sanitize(response.get('node'))}")
 
 
-def _print(response: PausedJson | DrainedJson, as_json: bool, text: str) -> None:
+def show_answer(response: ChangeJson | DrainedJson, as_json: bool, text: str) -> None:
     if as_json:
         show_json(response)
     else:

@@ -37,7 +37,7 @@ from cronstable_builtin.answers.job_state import (
     count_doubtful,
     select_node,
 )
-from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.answers.jobs import JobJson, PauseStateJson
 from cronstable_builtin.answers.runs import RunJson
 from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
@@ -404,6 +404,8 @@ def _format_note(entry: JobJson, run: RunJson, now: float, error: str) -> str:
     if isinstance(paused, dict):
         notes.append(_describe_pause(entry))
         notes += _describe_protection(entry, now)
+    if mute := entry.get("muted"):
+        notes.append(f"muted {_describe_end(entry, mute)}")
     if isinstance(sla, dict) and sla.get("state") == "late":
         notes.append("late")
     if retry := format_retry(entry, now):
@@ -413,14 +415,18 @@ def _format_note(entry: JobJson, run: RunJson, now: float, error: str) -> str:
 
 def _describe_pause(entry: JobJson) -> str:
     """Return the end and the note of the job's pause. Begin with "paused" if the job has another state."""
-    pause = to_object(entry.get("paused"))
+    text = _describe_end(entry, to_object(entry.get("paused")))
+    return text if entry["state"] == State.PAUSED else f"paused {text}"
+
+
+def _describe_end(entry: JobJson, pause: PauseStateJson) -> str:
+    """Return the end and the note of a pause or a mute."""
     parts = []
     if until := format_time(pause.get("until"), choose_shown_zone(entry)):
         parts.append(f"until {until}")
     if note := pause.get("note"):
         parts.append(str(note))
-    text = ": ".join(parts)
-    return text if entry["state"] == State.PAUSED else f"paused {text}"
+    return ": ".join(parts)
 
 
 def _describe_protection(entry: JobJson, now: float) -> Iterator[str]:

@@ -9,7 +9,7 @@ from typing import Final
 from cronstable.cli.terminal import format_iso_time, format_time
 from cronstable.model.policies import OnMissed
 from cronstable.model.printable import format_count, format_names
-from cronstable_builtin.answers.actions import PausedJson
+from cronstable_builtin.answers.actions import ChangeJson, PausedJson
 from cronstable_builtin.answers.jobs import DefinitionsJson, JobJson, PauseStateJson
 from cronstable_builtin.answers.schedules import PreviewJson
 from cronstable_builtin.remote.client import NodeClient, build_job_path, to_object, to_rows
@@ -25,16 +25,16 @@ MAX_PAUSES_NAMED: Final = 5
 MAX_TIMES_NAMED: Final = 10
 
 
-def name_kept(answer: PausedJson, *, with_remedy: bool) -> str | None:
-    """Return the note on the pauses that a command for all jobs has kept, if there are any."""
+def name_kept(answer: ChangeJson, *, remedy: str | None) -> str | None:
+    """Return the note on what a command for all jobs has kept, if anything. The command ``remedy`` would end that."""
     if not (pauses := to_rows(answer.get("keeps"))):
         return None
     text = "kept " + format_names([str(each.get("text")) for each in pauses], MAX_PAUSES_NAMED)
-    if not with_remedy:
+    if remedy is None:
         return text
     jobs = [job for each in pauses for job in each.get("jobs", ())]
     arguments = jobs if len(jobs) <= MAX_PAUSES_NAMED else ["--all", "--yes"]
-    return f"{text}; to end that too: `{shlex.join(['cronstable', 'resume', *arguments])}`"
+    return f"{text}; to end that too: `{shlex.join(['cronstable', remedy, *arguments])}`"
 
 
 def name_blocked(answer: PausedJson) -> str | None:

@@ -45,7 +45,9 @@ def _count_jobs(summary: SummaryJson, entries: Sequence[JobJson]) -> str:
     if runs := active.get("active_runs"):
         text = text.replace(State.RUNNING, f"{State.RUNNING} ({runs} runs)")
     late = sum(1 for entry in entries if to_object(entry.get("sla")).get("state") == "late")
-    return ", ".join(filter(None, [text, f"{late:,} late" if late else ""]))
+    muted = sum(1 for entry in entries if entry.get("muted"))
+    others = [f"{count:,} {word}" for count, word in ((late, "late"), (muted, "muted")) if count]
+    return ", ".join(filter(None, [text, *others]))
 
 
 def format_summary(summary: SummaryJson, entries: Sequence[JobJson]) -> list[Cell]:

@@ -217,6 +217,9 @@ def format_notes(facts: JobFacts, verdicts: Sequence[Verdict], conditions: Itera
         due = f" of {facts.format_time(others[0]['scheduled_at'])}" if others[0].get("scheduled_at") else ""
         more = f" (and {len(others) - 1} more)" if len(others) > 1 else ""
         yield f"The run{due}{more} is waiting: {others[0].get('detail')}."
+    if mute := facts.entry.get("muted"):
+        note = f" ({mute['note']})" if mute.get("note") else ""
+        yield f"{facts.job} is muted until {facts.format_time(mute.get('until'))}{note}, so it sends no alert."
     if facts.entry.get("retry"):
         yield "`cronstable rerun` starts the retry now, and `cronstable cancel` drops it."
 

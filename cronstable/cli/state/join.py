@@ -14,6 +14,7 @@ from cronstable.cli.state import copy as copying
 from cronstable.cli.state.items import Item, list_items, locate_item
 from cronstable.cli.state.join_pauses import convert_pauses, read_group_changes
 from cronstable.cli.state.joining_server import JoiningServer, read_document, read_newest, read_versions
+from cronstable.engine.gate.rules.pause_streams import MUTES, PAUSES, PauseStreams
 from cronstable.engine.missed import last_leader
 from cronstable.engine.missed.rules.job_snapshot import JobSetSnapshot, hash_definition
 from cronstable.engine.reporting.rules.alerts import Incident
@@ -27,10 +28,13 @@ from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import StateStore
 
 MARK_PREFIX: Final = "roster/joined"
-_CONVERTED: Final = ("pauses", "pause-set", "paused/", "manifests/", "roster/versions", "roster/node/", MARK_PREFIX)
+_CONVERTED: Final = (
+    "pauses", "pause-set", "paused/", "mutes", "mute-set", "muted/",
+    "manifests/", "roster/versions", "roster/node/", MARK_PREFIX,
+)  # fmt: skip
 _OF_THE_STORE: Final = ("roster/", "fleet/", "site", "forgotten", "interrupted", "silent-nodes", "actions/rollbacks")
 """What describes a whole store, so that only the first server brings it."""
-_LOGS: Final = ("runs/", "logs/", "reboot/", "actions/", "paused/", "roster/clock")
+_LOGS: Final = ("runs/", "logs/", "reboot/", "actions/", "paused/", "muted/", "roster/clock")
 """The streams in which each record counts. In the others, the newest record decides."""
 
 
@@ -77,7 +81,7 @@ class StoreJoiner:
             if server.is_first or item.name.startswith(_LOGS) or not item.name.startswith(_OF_THE_STORE):
                 items.append(self._rename(item))
         items += self._list_checkpoints({item.name for item in items})
-        return items + await self._list_pauses()
+        return items + await self._list_pauses(PAUSES) + await self._list_pauses(MUTES)
 
     async def join(self, items: Sequence[Item], copied: copying.CopyResult, step: Callable[[], None]) -> None:
         """Write everything but the mark. ``copied.conflicts`` then names the items that the target has kept."""
@@ -118,14 +122,14 @@ class StoreJoiner:
             if common in names and own not in names:
                 yield replace(locate_item(self._source, ("stream", common)), name=own)
 
-    async def _list_pauses(self) -> list[Item]:
-        groups = await read_group_changes(self._source)
-        of_cluster = [] if await self._has_started() else await read_group_changes(self._target)
+    async def _list_pauses(self, streams: PauseStreams) -> list[Item]:
+        groups = await read_group_changes(self._source, streams)
+        of_cluster = [] if await self._has_started() else await read_group_changes(self._target, streams)
         outdated = [each for each in of_cluster if not each.is_in_force(self._now)]
         items = []
         for job in sorted(self._server.jobs):
-            read = partial(convert_pauses, self._source, job, groups, outdated, self._now)
-            items.append(Item("stream", make_stream_name("paused", job), read))
+            read = partial(convert_pauses, self._source, streams, job, groups, outdated, self._now)
+            items.append(Item("stream", streams.name_own(job), read))
         return items
 
     async def _merge(self, item: Item, copied: copying.CopyResult) -> bool:

@@ -1,4 +1,4 @@
-"""Turns the pauses of a single server into records of its jobs, so that they cover no job of another server."""
+"""Turns the pauses and mutes of a single server into records of its jobs, so that they cover no other job."""
 
 from __future__ import annotations
 
@@ -7,30 +7,36 @@ from collections.abc import AsyncIterator, Sequence
 from msgspec.structs import replace
 
 from cronstable.cli.state.joining_server import read_all, read_newest
-from cronstable.engine.gate.pauses import GROUP_STREAM, ORDER_STEP, SET_STREAM
+from cronstable.engine.gate.pauses import ORDER_STEP
 from cronstable.engine.gate.rules.pause_set import PauseSet, applies_to
+from cronstable.engine.gate.rules.pause_streams import PauseStreams
 from cronstable.engine.gate.rules.pauses import PauseChange, decode_changes, encode_change, sort_changes
-from cronstable.engine.state.rules.records import encode, make_stream_name
+from cronstable.engine.state.rules.records import encode
 from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.state_store import StateStore
 
 
-async def read_group_changes(store: StateStore) -> list[PauseChange]:
+async def read_group_changes(store: StateStore, streams: PauseStreams) -> list[PauseChange]:
     """Return the pauses and resumes that are not stored with a job."""
-    changes = [decode_as(PauseChange, record) for record in await read_all(store, GROUP_STREAM)]
-    record = await read_newest(store, SET_STREAM) or {}
+    changes = [decode_as(PauseChange, record) for record in await read_all(store, streams.groups)]
+    record = await read_newest(store, streams.whole_set) or {}
     pause_set = decode_as(PauseSet, record.get("set")) or PauseSet()
     return [*filter(None, changes), *pause_set.changes]
 
 
 async def convert_pauses(
-    source: StateStore, job: str, groups: Sequence[PauseChange], outdated: Sequence[PauseChange], now: float
+    source: StateStore,
+    streams: PauseStreams,
+    job: str,
+    groups: Sequence[PauseChange],
+    outdated: Sequence[PauseChange],
+    now: float,
 ) -> AsyncIterator[bytes]:
-    """Yield the records of ``paused/JOB``, including the server's ``groups`` that apply to the job.
+    """Yield the records of the job's own stream, including the server's ``groups`` that apply to the job.
 
     ``outdated`` has the cluster's resumes and ended pauses. The records get a higher order, so that those end nothing.
     """
-    changes = list(decode_changes(await read_all(source, make_stream_name("paused", job))))
+    changes = list(decode_changes(await read_all(source, streams.name_own(job))))
     stored_ids = {each.id for each in changes}
     added = {each.id: replace(each, lines=()) for each in groups if applies_to(each, job) and each.id not in stored_ids}
     # Each node polls each of these streams, so a pause that is over does not get a new one.

@@ -17,6 +17,7 @@ from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.gate.pauses import PauseTracker
+from cronstable.engine.gate.rules.pause_streams import MUTES, PAUSES, PauseStreams
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.log_stores import LogStores
@@ -119,10 +120,9 @@ def _build_run_history(parts: Components) -> None:
     names.watch(parts.recent_runs.move, parts.run_history.read_again, lambda _: parts.active_runs.regroup())
 
 
-def build_history(parts: Components, deps: Dependencies) -> None:
-    """Build what keeps the records of jobs and runs in the state store."""
-    _build_run_history(parts)
-    parts.pause_tracker = PauseTracker(
+def _make_tracker(parts: Components, streams: PauseStreams) -> PauseTracker:
+    return PauseTracker(
+        streams=streams,
         versions=parts.job_versions,
         loaded=parts.loaded_config,
         state=parts.state_client,
@@ -130,6 +130,13 @@ def build_history(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
         log=parts.log,
     )
+
+
+def build_history(parts: Components, deps: Dependencies) -> None:
+    """Build what keeps the records of jobs and runs in the state store."""
+    _build_run_history(parts)
+    parts.pause_tracker = _make_tracker(parts, PAUSES)
+    parts.mute_tracker = _make_tracker(parts, MUTES)
     parts.archive = Archive(state=parts.state_client, output=parts.recent_output)
     parts.daemon_id = DaemonId(parts.ids.token(6), deps.hostname, (deps.pid, deps.table.identify(deps.pid) or ""))
     parts.run_lists = RunLists(

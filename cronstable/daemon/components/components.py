@@ -69,6 +69,7 @@ from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.result_reporter import ResultReporter
+from cronstable.engine.reporting.untold import UntoldFinder
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.retry.lookup import RetryLookup
 from cronstable.engine.retry.manager import RetryManager
@@ -147,6 +148,7 @@ class Components:
     row_reader: RowReader
     run_history: RunHistory
     pause_tracker: PauseTracker
+    mute_tracker: PauseTracker
     archive: Archive
     daemon_id: DaemonId
     run_lists: RunLists
@@ -176,6 +178,7 @@ class Components:
     alert_grouper: AlertGrouper
     alert_sender: AlertSender
     lost_group_finder: LostGroupFinder
+    untold_finder: UntoldFinder
     result_reporter: ResultReporter
 
     # retries.build_saved

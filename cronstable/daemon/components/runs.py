@@ -26,6 +26,7 @@ from cronstable.engine.reporting.incidents import IncidentStore
 from cronstable.engine.reporting.lost_groups import LostGroupFinder
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.result_reporter import ResultReporter
+from cronstable.engine.reporting.untold import UntoldFinder
 from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.executor import RunExecutor
 from cronstable.engine.runs.launcher import Launcher
@@ -87,6 +88,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         mask=parts.secret_reader.mask_answer,
         host=parts.daemon_host,
         observers=parts.observers,
+        mutes=parts.mute_tracker,
     )
     parts.cluster_events = ClusterEvents(
         loaded=parts.loaded_config,
@@ -119,6 +121,17 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         gate=parts.gate,
         state=parts.state_client,
         cluster=parts.cluster_manager,
+        host=parts.daemon_host,
+    )
+    parts.untold_finder = UntoldFinder(
+        loaded=parts.loaded_config,
+        gate=parts.gate,
+        state=parts.state_client,
+        versions=parts.job_versions,
+        mutes=parts.mute_tracker,
+        incidents=incidents,
+        alerts=parts.alert_sender,
+        advisers=parts.adviser_registry,
         host=parts.daemon_host,
     )
     parts.result_reporter = ResultReporter(

@@ -1,4 +1,7 @@
-"""Knows which jobs are paused, from the cluster's pause set and from the state store."""
+"""Knows which jobs are paused, from the cluster's pause set and from the state store.
+
+A daemon has a second tracker for the mutes, with a set and streams of its own. In it, each "pause" is a mute.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +21,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.gate.pause_owners import PauseOwners
 from cronstable.engine.gate.rules import pause_set as pause_rules
 from cronstable.engine.gate.rules.pause_set import PauseSet
+from cronstable.engine.gate.rules.pause_streams import PauseStreams
 from cronstable.engine.gate.rules.pauses import (
     PauseChange,
     PauseInterval,
@@ -34,7 +38,7 @@ from cronstable.engine.gate.rules.protection import PauseLayers, apply_protectio
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
-from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
+from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.decoding import decode_as
@@ -46,12 +50,8 @@ POLL_INTERVAL: Final[Seconds] = 15.0
 """How often a shared store is checked for pauses set by other nodes."""
 MIN_RETENTION: Final[Seconds] = pause_rules.KEPT_FOR
 """How long an ended pause is kept at least. The ``sla`` of a monthly job subtracts the pauses since its last run."""
-GROUP_STREAM: Final = "pauses"
-"""The stream of the changes that have a pattern, a layer or several names, or that concern a protected pause."""
-SET_STREAM: Final = "pause-set"
-"""The stream of the latest pause set, in a store of one node. Its other streams lack the changes of other nodes."""
 CHANGES_KEPT: Final = 256
-"""The most changes that are remembered for one job, and in ``GROUP_STREAM``."""
+"""The most changes that are remembered for one job, and in the stream of the groups."""
 MAX_JOB_RECORDS: Final = 100
 """The most jobs for which one change is also written to each job's stream, where older versions look for it."""
 ORDER_STEP: Final = 0.001
@@ -81,6 +81,7 @@ class PauseTracker:
     def __init__(
         self,
         *,
+        streams: PauseStreams,
         loaded: LoadedConfig,
         state: StateClient,
         line_records: LineRecords,
@@ -88,6 +89,7 @@ class PauseTracker:
         clock: Clock,
         log: logging.Logger,
     ) -> None:
+        self._streams = streams
         self._versions = versions
         self._line_records = line_records
         self._log = log
@@ -98,7 +100,7 @@ class PauseTracker:
         self._layers: dict[str, PauseLayers] = {}  # only of the jobs in `active`
         self._stored: dict[str, tuple[PauseChange, ...]] = {}  # the changes in each job's stream
         self._written: dict[str, Mapping[str, Json]] = {}
-        self._groups: dict[str, PauseChange] = {}  # the changes in GROUP_STREAM, by id
+        self._groups: dict[str, PauseChange] = {}  # the changes in the stream of the groups, by id
         self._shared: dict[str, PauseChange] = {}  # those and the changes in the pause set
         self._matches: dict[str, list[str]] = {}  # the jobs of each pattern
         self._matched_jobs = loaded.jobs
@@ -108,7 +110,7 @@ class PauseTracker:
         self._told: set[float] = set()  # the orders of the pauses whose command is gone
         self._highest = 0.0
         self._restored = anyio.Event()
-        self._stored_set: PauseSet | None = None  # None until SET_STREAM has been read
+        self._stored_set: PauseSet | None = None  # None until its stream has been read
         self.pause_set = PauseSet()
         """The changes that this node exchanges with the other nodes of its cluster."""
         self.active: Mapping[str, Pause] = MappingProxyType({})
@@ -132,10 +134,16 @@ class PauseTracker:
 
     def check(self, job: Job) -> Decision | None:
         """Return a skip decision if the job is paused now, or else None."""
-        pause = self.active.get(job.name)
-        if pause is None or pause.until <= self._clock.now().wall:
+        if (pause := self.find(job.name)) is None:
             return None
         return Decision(Verdict.SKIP, Reason.PAUSED, MappingProxyType({"until": pause.until, "note": pause.note}))
+
+    def find(self, job: str) -> Pause | None:
+        """Return the job's pause that is in force, if any."""
+        pause = self.active.get(job)
+        if pause is None or pause.until <= self._clock.now().wall:
+            return None
+        return pause
 
     def explain(self, name: str, at: EpochSeconds) -> str | None:
         """Return who has paused a job for the time ``at``, and why, if that is known."""
@@ -195,11 +203,11 @@ class PauseTracker:
         is_group = bool(change.patterns or change.layer) or len(change.names) > 1
         if is_group or change.is_protected or lifts:
             self._add_groups([change])
-            self._state.write(WriteKind.PAUSE, GROUP_STREAM, to_builtins(change), keep=CHANGES_KEPT)
+            self._state.write(WriteKind.PAUSE, self._streams.groups, to_builtins(change), keep=CHANGES_KEPT)
         elif not is_shared:
             change = replace(change, id="")
         self._highest = max(self._highest, change.order)
-        if len(jobs) > MAX_JOB_RECORDS:
+        if len(jobs) > MAX_JOB_RECORDS or (is_group and not self._streams.copies_groups):
             jobs = [job for job in jobs if job in self._stored]
         for job in jobs:
             self._store_for_job(job, change)
@@ -213,8 +221,7 @@ class PauseTracker:
         self._stored[job] = (*self._stored.get(job, ()), own)[-CHANGES_KEPT:]
         record = {**encode_change(own), "job": job}
         self._written[job] = record
-        stream = make_stream_name("paused", job)
-        self._state.write(WriteKind.PAUSE, stream, record, keep=RECORDS_KEPT[WriteKind.PAUSE])
+        self._state.write(WriteKind.PAUSE, self._streams.name_own(job), record, keep=RECORDS_KEPT[WriteKind.PAUSE])
 
     def merge(self, pause_set: PauseSet) -> None:
         """Apply the changes that another node or the claim log knows."""
@@ -310,8 +317,8 @@ class PauseTracker:
             is_lost = self._owners.find_owner(each) not in self._loaded.jobs
             if is_lost and change.is_in_force(now) and change.order not in self._told:
                 self._told.add(change.order)
-                text = "job %s: the paused command has been edited or removed, and no other command gets its pause"
-                self._log.warning(text, each.name)
+                text = "job %s: the %sd command has been edited or removed, and no other command gets its %s"
+                self._log.warning(text, each.name, self._streams.noun, self._streams.noun)
 
     # -- the pauses of each job ---------------------------------------------------------------------------------------
 
@@ -409,11 +416,11 @@ class PauseTracker:
 
     async def _load(self, generation: int) -> int | None:
         """Apply the stored pauses. Return the number of unreadable streams, or None if the store did not answer."""
-        known = await self._state.streams("pause")
+        known = await self._state.streams(self._streams.noun)
         if known is None:
             return None
         unread = 0 if await self._line_records.restore(generation) else 1
-        if not await self._restore_set(is_stored=SET_STREAM in known):
+        if not await self._restore_set(is_stored=self._streams.whole_set in known):
             if not self._state.is_open:
                 return None
             unread += 1
@@ -421,16 +428,16 @@ class PauseTracker:
         # A job that is left out may be due at the moment of its return, so its pauses are read now.
         jobs = (*self._loaded.jobs, *self._versions.list_left_out())
         wanted = chain(*map(self._loaded.names.list_stored, jobs), self._loaded.names.lines.history)
-        names = {make_stream_name("paused", name): name for name in wanted}
+        names = {self._streams.name_own(name): name for name in wanted}
         for name in known:
-            if name != GROUP_STREAM and name not in names:
+            if name != self._streams.groups and name not in names:
                 continue
             records = await self._state.read(name)
             if records is None:
                 if not self._state.is_open:
                     return None
                 unread += 1
-            elif name == GROUP_STREAM:
+            elif name == self._streams.groups:
                 changes = (decode_as(PauseChange, data) for data in records)
                 self._add_groups(change for change in changes if change and change.id)
                 self._update(())
@@ -446,7 +453,7 @@ class PauseTracker:
             return True
         stored = PauseSet()
         if is_stored:
-            records = await self._state.read(SET_STREAM)
+            records = await self._state.read(self._streams.whole_set)
             if records is None:
                 return False
             if records:
@@ -459,7 +466,7 @@ class PauseTracker:
     def _store_set(self) -> None:
         if self._stored_set is not None and self._stored_set != self.pause_set:
             self._stored_set = self.pause_set
-            self._state.write(WriteKind.PAUSE, SET_STREAM, {"set": to_builtins(self.pause_set)}, keep=1)
+            self._state.write(WriteKind.PAUSE, self._streams.whole_set, {"set": to_builtins(self.pause_set)}, keep=1)
 
     def _apply_stored(self, name: str, records: Sequence[Mapping[str, Json]]) -> None:
         changes = decode_changes(records)

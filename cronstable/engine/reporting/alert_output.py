@@ -20,7 +20,8 @@ READ_TIMEOUT: Final[Seconds] = 40.0
 
 async def add_output(host: Host, record: RunRecord) -> RunRecord:
     """Return a failed run with the end of its output, if a node or a store still has it."""
-    is_wanted = record.outcome is Outcome.FAILURE and record.stdout is None and record.stderr is None
+    is_failed_run = record.outcome is Outcome.FAILURE and bool(record.key.run_id)  # A breach has no run.
+    is_wanted = is_failed_run and record.stdout is None and record.stderr is None
     if not is_wanted or (logs := host.snapshot().run_logs) is None:
         return record
     with anyio.move_on_after(READ_TIMEOUT), suppress(OSError):

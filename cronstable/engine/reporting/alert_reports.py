@@ -45,15 +45,25 @@ class AlertComposer:
     _host: Host
 
     async def compose(
-        self, job: Job, incident: Incident, record: RunRecord, latest: RunRecord | None, dismissals: Dismissals
+        self,
+        job: Job,
+        incident: Incident,
+        record: RunRecord,
+        latest: RunRecord | None,
+        dismissals: Dismissals,
+        *,
+        is_overdue: bool,
     ) -> Report | None:
         """Return the incident's present message, or None if there is nothing to tell.
 
         ``record`` is the incident's last row. ``latest`` is that row if it has just caused the message, or else None.
+        A first message that ``is_overdue`` lists what is to repair, as a reminder does.
         """
         if incident.kind is None:
             return None
-        listed = await self._list_to_repair(job, incident, latest)
+        listed: tuple[Series, ...] = ()
+        if incident.waits_for_repair or incident.kind == "reminder" or is_overdue:
+            listed = await self._list_to_repair(job, incident, latest)
         if incident.waits_for_repair and not listed:
             return None  # The incident is about to be closed, or this node has not read the history yet.
         news = f"ends, because the job was {record.skip_detail}" if is_edit_row(record) else incident.kind
@@ -85,8 +95,6 @@ class AlertComposer:
     async def _list_to_repair(self, job: Job, incident: Incident, latest: RunRecord | None) -> tuple[Series, ...]:
         """Return the occurrences that a message lists. The list in memory may lack a run that has just failed."""
         undone = self._advisers.undone
-        if not (incident.waits_for_repair or incident.kind == "reminder"):
-            return ()
         if incident.is_failing and latest is not None and undone.is_tracked(job.name):
             return await undone.read_for_alert(job.name, latest.key.nominal_time or int(latest.finished_at))
         return undone.list_for_alert(job.name)

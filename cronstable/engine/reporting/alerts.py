@@ -39,8 +39,10 @@ from cronstable.engine.reporting.rules.alerts import (
     add_failure,
     add_missed,
     add_recovery,
+    is_untold,
     note_failed_time,
     recount,
+    tell,
 )
 from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
@@ -327,6 +329,37 @@ class AlertSender(RunObserver):
 
         self._submit(job, change, record)
         self._missed[name] = rows
+
+    def tell_untold(self, job: Job, problem: RunRecord | None, *, unmuted_at: float) -> None:
+        """Send the job's alert if it is untold. Without an incident, the row of an open ``problem`` opens one."""
+        if (policy := self._find_policy(job)) is None:
+            return
+
+        async def change(incident: Incident | None) -> Incident | None:
+            if incident is not None and incident.is_open:
+                return tell(incident, policy, self._now()) if is_untold(incident, unmuted_at) else incident
+            if problem is None:
+                return incident
+            return tell(self._open_from_rows(job, problem, policy), policy, self._now())
+
+        self._missed.pop(self._name_incident(job), None)
+        self.keeper.submit(job, change, None, is_overdue=True)
+
+    def _open_from_rows(self, job: Job, problem: RunRecord, policy: AlertPolicy) -> Incident:
+        """Return the incident that the job would have if each of its rows had been counted."""
+        runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
+        rows = merge_rows(len(runs.deciding) + len(runs.history), runs.deciding, runs.history)
+        needs_time = self._needs_time(job)
+        failed = list_failed(rows, with_missed=policy.on_missed, needs_time=needs_time)
+        first = failed[0] if failed else problem
+        last = failed[-1] if failed else problem
+        since = min(first.finished_at, runs.failing_since or first.finished_at)
+        opened = Incident(job.name, {}, since, self._now(), self._find_success_before(job, rows, since))
+        opened = recount(opened, failed or [problem], encode_run(last, self._loaded.node))
+        has_succeeded_since = not failed and any(
+            each.finished_at > problem.finished_at for each in rows if each.kind in CLOSING
+        )
+        return replace(opened, streak=max(1, opened.streak), waits_for_repair=has_succeeded_since)
 
     def _has_hanging_run(self, job: Job) -> bool:
         return any(self._advisers.streams.is_hanging(run.key.run_id) for run in self._active.list_runs(job.name))

@@ -107,7 +107,7 @@ class EditFollower:
                 self._move(name, incident, job)
             elif job is not None and self._has_new_place(name, incident, job):
                 self._queue.move_to_job(name)
-            elif job is not None and job.options.enabled and not _is_muted(incident, job):
+            elif job is not None and job.options.enabled and not _is_turned_off(incident, job):
                 self._note_destinations(name, incident, job)
             elif incident.is_open and incident.destinations:
                 ending.append(name)
@@ -176,7 +176,7 @@ class EditFollower:
             if (version := self._versions.find_stored(owner or incident.job)) is None:
                 return None
             job = dataclasses.replace(self._versions.make_job(version), name=incident.job)
-        elif job.options.enabled and not _is_muted(incident, job):
+        elif job.options.enabled and not _is_turned_off(incident, job):
             return None
         return replace_sections(job, self._destinations.find_sections(incident))
 
@@ -210,6 +210,6 @@ class EditFollower:
         return self._loaded_at + COMPARE_TIME - self._host.clock.now().boot
 
 
-def _is_muted(incident: Incident, job: Job) -> bool:
+def _is_turned_off(incident: Incident, job: Job) -> bool:
     """Return True if the incident is that of an ``alert`` which the job has turned off or lost."""
     return ALERT in incident.destinations and get_alert_policy(job.options) is None

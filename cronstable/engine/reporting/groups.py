@@ -86,9 +86,12 @@ class AlertGrouper:
         reporters: Collection[str],
         *,
         on_delivered: Callable[[str], None],
-        is_resent: bool,
+        is_overdue: bool,
     ) -> dict[str, float]:
-        """Send an alert or let it wait. Return the wall time at which each wait ends, by reporter."""
+        """Send an alert or let it wait. Return the wall time at which each wait ends, by reporter.
+
+        An alert that ``is_overdue``, as after a mute or a failed delivery, waits only for the others of its kind.
+        """
         now = self._clock.now()
         ends = {}
         for reporter in reporters:
@@ -97,16 +100,16 @@ class AlertGrouper:
                 self._reports.send_alert(report, {reporter: section}, on_delivered)
                 continue
             window = self._windows.setdefault(_Destination.of(policy, reporter), Window(policy.group_interval))
-            if is_resent and incident in window.waiting:
+            if is_overdue and incident in window.waiting:
                 continue  # It is sent again for the sake of another reporter.
-            if is_new_failure(report) and not is_resent and window.is_quiet(now.boot):
+            if is_new_failure(report) and not is_overdue and window.is_quiet(now.boot):
                 window.note_first(incident, now.boot)
                 self._reports.send_alert(report, {reporter: section}, on_delivered)
                 continue
             self._reports.send_alert(report, {reporter: section}, on_delivered, Audience.PAGERS)
             kept = report if len(window.waiting) < WHOLE_OUTPUTS else _keep_error(report)
             window.add(incident, WaitingAlert((kept,), partial(on_delivered, reporter)), now.boot)
-            if is_resent:
+            if is_overdue:
                 window.hurry(now.boot + GATHER_TIME)
             else:
                 ends[reporter] = now.wall + window.due_at - now.boot
@@ -160,6 +163,8 @@ class AlertGrouper:
     def _flush(self, destination: _Destination, window: Window) -> None:
         routed: dict[_Destination, list[WaitingAlert]] = {}
         for alert in window.take(self._clock.now().boot):
+            if self._is_held(alert):
+                continue  # It stays undelivered, and the end of the mute sends it.
             if not (targets := self._route(destination, alert)):
                 alert.confirm()
             for target in targets:
@@ -171,6 +176,11 @@ class AlertGrouper:
             self._send_group(target, alerts)
             if target.settings != destination.settings:  # Otherwise its pagers have had each alert already.
                 self._send_each(target, alerts, Audience.PAGERS)
+
+    def _is_held(self, alert: WaitingAlert) -> bool:
+        """Return True if a mute has begun while the alert was waiting."""
+        latest = alert.reports[-1]
+        return latest.event != "onSuccess" and self._reports.is_muted(latest.job.name)
 
     def _route(self, destination: _Destination, alert: WaitingAlert) -> list[_Destination]:
         """Return where the present configuration sends an alert that has waited for ``destination``."""

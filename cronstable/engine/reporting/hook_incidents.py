@@ -1,4 +1,4 @@
-"""Stores what a job's hooks have told: the breached ``sla`` limits, and the pages that are open.
+"""Stores what a job's hooks have told: the breached ``sla`` limits, the open pages, and what a mute has held back.
 
 These facts have an incident beside that of the job's ``alert``, because they begin and end at other times.
 """
@@ -6,13 +6,14 @@ These facts have an incident beside that of the job's ``alert``, because they be
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from attrs import define
 from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.reporting.alert_output import add_output
 from cronstable.engine.reporting.destinations import Destinations
 from cronstable.engine.reporting.incident_queue import IncidentQueue, if_present
 from cronstable.engine.reporting.incidents import IncidentStore, is_of_a_node
@@ -24,14 +25,14 @@ from cronstable.model.hooks import Alert
 from cronstable.model.job import Job, get_alert_policy
 from cronstable.model.job_state import CLOSING
 from cronstable.model.rows import make_skipped_row
-from cronstable.model.runs import RunKey, RunRecord
-from cronstable.plugin.contract.host import Host
+from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.plugin.contract.host import Host, HostSnapshot
 from cronstable.plugin.contract.notifier import Report
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class HookIncidents:
-    """Keeps one incident for each job that has a breach or a page, and deletes it when neither is left."""
+    """Keeps one incident for each job that has a breach, a page or a held report, and deletes it after those."""
 
     _loaded: LoadedConfig
     _incidents: IncidentStore
@@ -52,6 +53,11 @@ class HookIncidents:
         if incident is None or not incident.breaches:
             return False
         return any(page.hook == "onLate" for page in incident.pages)
+
+    def list_held(self, job: Job) -> Sequence[str]:
+        """Return the hooks whose reports a mute has held back."""
+        incident = self._incidents.known.get(self._name(job))
+        return () if incident is None else incident.held
 
     def list_breaches(self) -> Iterator[tuple[str, dict[str, float]]]:
         """Yield each job that has breaches, with those breaches, unless each node runs it for itself."""
@@ -82,7 +88,7 @@ class HookIncidents:
             told = {**told_elsewhere, **told}
             untold[:] = [check for check in found if check not in told]
             incident = replace(incident, breaches={**found, **told})
-            if untold and self._reports.has_pager(job, ["onLate"]):
+            if untold and self._opens_page(job, "onLate"):
                 incident = self._add_page(incident, job, "onLate")
             return keep_if_needed(incident)
 
@@ -104,8 +110,62 @@ class HookIncidents:
 
         if report.event == "onSuccess":
             self.close_if_settled(job)
-        elif report.event != "onLate" and self._reports.has_pager(job, [report.event]):
+        elif report.event != "onLate" and self._opens_page(job, report.event):
             self._queue.submit(self._name(job), change)
+
+    def _opens_page(self, job: Job, hook: str) -> bool:
+        return self._reports.has_pager(job, [hook]) and not self._reports.is_muted(job.name)
+
+    def hold(self, report: Report, on_stored: Callable[[], None]) -> None:
+        """Store that a mute has held back the report of a hook."""
+        job = self._loaded.find_job(report.job.name) or report.job
+
+        async def change(stored: Incident | None) -> Incident:
+            incident = stored or self._make_incident(job)
+            return replace(incident, held=tuple(dict.fromkeys((*incident.held, report.event))))
+
+        async def confirm(before: Incident | None, after: Incident | None) -> None:
+            on_stored()
+
+        self._queue.submit(self._name(job), change, confirm)
+
+    def release(self, job: Job, reports: Mapping[str, Report | None], *, is_adopted: bool) -> None:
+        """Forget that these hooks were held, and send their reports. None stands for a problem that has ended.
+
+        The compare-and-swap lets only one node send. With ``is_adopted``, the hooks were held in a store that is gone.
+        """
+        due: list[Report] = []
+
+        async def change(stored: Incident | None) -> Incident | None:
+            incident = stored or self._make_incident(job)
+            owed = (report for hook, report in reports.items() if is_adopted or hook in incident.held)
+            due[:] = filter(None, owed)
+            for report in due:
+                if self._opens_page(job, report.event):
+                    incident = self._add_page(incident, job, report.event)
+            return keep_if_needed(replace(incident, held=tuple(hook for hook in incident.held if hook not in reports)))
+
+        async def send(before: Incident | None, after: Incident | None) -> None:
+            for report in due:
+                with_output = dataclasses.replace(report, record=await add_output(self._host, report.record))
+                self._reports.send_to(with_output, self._reports.list_mutable(job, report.event))
+
+        self._queue.submit(self._name(job), change, send)
+
+    def make_late_report(self, job: Job, checks: Iterable[str], snapshot: HostSnapshot) -> Report:
+        """Return the report that a job still breaks the limits of these checks."""
+        limits = " and ".join(f"{check}Seconds" for check in checks)
+        record = RunRecord(
+            RunKey("", job.name, None),
+            Outcome.FAILURE,
+            exit_code=None,
+            started_at=None,
+            finished_at=self._host.clock.now().wall,
+            duration=None,
+            fail_reason=f"it still breaks {limits}",
+        )
+        facts = next(iter(snapshot.late.get(job.name, ())), None)
+        return Report("onLate", job, record, self._loaded.hostname, facts=facts)
 
     def review(self, job: Job) -> None:
         """Close the pages that a run on another node has ended, and forget the breaches of a job without limits."""

@@ -36,6 +36,7 @@ from cronstable.engine.reporting.rules.alerts import (
     Incident,
     add_recovery,
     confirm,
+    hold_back,
     note_waits,
     remind,
     resend_if_lost,
@@ -109,6 +110,7 @@ class IncidentKeeper:
             host=self._host,
         )
         self._reports.has_late_page = self.hooks.has_late_page
+        self._reports.hold = self.hooks.hold
         mover = PageMover(
             loaded=self._loaded,
             queue=self.updates,
@@ -128,20 +130,31 @@ class IncidentKeeper:
             queue=self.updates,
             destinations=self._destinations,
             mover=mover,
-            read_new=self._read_new,
+            read_new=self.read_new,
             end=self._end,
             host=self._host,
         )
 
-    def submit(self, job: Job, change: Change, record: RunRecord | None) -> None:
-        """Queue a change of the job's incident, and send the message that the change causes, if any."""
+    def submit(self, job: Job, change: Change, record: RunRecord | None, *, is_overdue: bool = False) -> None:
+        """Queue a change of the job's incident, and send the message that the change causes, if any.
+
+        A message that ``is_overdue`` does not wait for the interval of its group.
+        """
 
         async def change_and_note(incident: Incident | None) -> Incident | None:
-            changed = await change(incident)
+            changed = self._hold_if_muted(incident, await change(incident))
             return changed and self._destinations.note(changed, job, [ALERT])
 
         name = self.updates.name_incident(job)
-        self.updates.submit(name, change_and_note, partial(self._send_if_new, name, record, job))
+        self.updates.submit(name, change_and_note, partial(self._send_if_new, name, record, job, is_overdue=is_overdue))
+
+    def _hold_if_muted(self, before: Incident | None, after: Incident | None) -> Incident | None:
+        if after is None or not self._is_held(after):
+            return after
+        return hold_back(before, after)
+
+    def _is_held(self, incident: Incident) -> bool:
+        return incident.is_open and self._reports.is_muted(incident.job)
 
     async def run(self) -> None:
         """Send reminders, resend undelivered messages and close pages, until cancelled."""
@@ -178,7 +191,7 @@ class IncidentKeeper:
         for name in sorted(await self._incidents.list_outdated() | self._incidents.known.keys()):
             self.reread(name)
 
-    async def _read_new(self) -> None:
+    async def read_new(self) -> None:
         """Read the incidents that other daemons have opened or closed."""
         for name in sorted(await self._incidents.list_outdated()):
             self.reread(name)
@@ -192,7 +205,7 @@ class IncidentKeeper:
         self._grouped = {name: sent for name, sent in grouped.items() if name in known}
         for name, incident in known.items():
             job = self._gate.jobs.get(incident.job)
-            if job is None or self._grouped.get(name) == incident.transmission:
+            if job is None or self._grouped.get(name) == incident.transmission or self._is_held(incident):
                 continue
             if resend_if_lost(incident, now) is not incident and may_resend(job):
                 self._submit_upkeep(name, partial(resend_if_lost, now=now))
@@ -213,6 +226,8 @@ class IncidentKeeper:
         policy = self.find_policy(job)
         if job is None or policy is None or self.updates.find_owner(incident) != job.name:
             return self._expire(incident)
+        if self._is_held(incident):
+            return incident
         runs_here = name == self.updates.name_incident(job) and self._gate.may_start(job)
         return send_if_due(incident, policy, self._now()) if runs_here else incident
 
@@ -261,21 +276,28 @@ class IncidentKeeper:
         """Queue a change that no result has caused. It applies only if the incident ``name`` exists."""
 
         async def change(incident: Incident | None) -> Incident | None:
-            if incident is not None and not is_for_hooks(name):
-                incident = await self._add_late_success(incident)
-            return incident and rule(incident)
+            if incident is None or is_for_hooks(name):
+                return incident and rule(incident)
+            return self._hold_if_muted(incident, rule(await self._add_late_success(incident)))
 
         self.updates.submit_for_any_job(name, change, partial(self._send_if_new, name, None, None))
 
     async def _send_if_new(
-        self, name: str, record: RunRecord | None, job: Job | None, before: Incident | None, after: Incident | None
+        self,
+        name: str,
+        record: RunRecord | None,
+        job: Job | None,
+        before: Incident | None,
+        after: Incident | None,
+        *,
+        is_overdue: bool = False,
     ) -> None:
         """Send the message that a change has caused. ``job`` is used if a reload has removed it meanwhile."""
-        if after is None or not after.messages:
+        if after is None or not after.messages or self._is_held(after):
             return
         if before is None or before.transmission != after.transmission:
             present = self._find_ended_job(after) or self._gate.jobs.get(after.job, job)
-            await self._send(name, after, record, present)
+            await self._send(name, after, record, present, is_overdue=is_overdue)
 
     def _update_open(self, name: str, incident: Incident | None) -> None:
         """Keep ``open`` in step with an incident. Snapshots share its values, so those are replaced."""
@@ -295,21 +317,23 @@ class IncidentKeeper:
         self._listed[name] = _Place(job.name, node)
         self.open[job.name] = {**self.open.get(job.name, {}), node: (series,)}
 
-    async def _send(self, name: str, incident: Incident, latest: RunRecord | None, job: Job | None) -> None:
+    async def _send(
+        self, name: str, incident: Incident, latest: RunRecord | None, job: Job | None, *, is_overdue: bool
+    ) -> None:
         """Send the incident's present message. ``latest`` is the run that has just caused it, with its output."""
         policy = self.find_policy(job)
         record = latest or decode_run(incident.job, incident.run)
         if job is None or policy is None or record is None:
             return
-        report = await self._composer.compose(job, incident, record, latest, self._dismissals)
+        report = await self._composer.compose(job, incident, record, latest, self._dismissals, is_overdue=is_overdue)
         if report is None:
             return
-        self._pass_on(name, incident, report, policy)
+        self._pass_on(name, incident, report, policy, is_overdue=is_overdue or incident.resends > 0)
         if not incident.is_open:
             former_pages = [page for page in incident.pages if page.job != job.name]
             self.hooks.close_pages(dataclasses.replace(report, host=self._loaded.hostname), former_pages)
 
-    def _pass_on(self, name: str, sent: Incident, report: Report, policy: AlertPolicy) -> None:
+    def _pass_on(self, name: str, sent: Incident, report: Report, policy: AlertPolicy, *, is_overdue: bool) -> None:
         """Give a message to its reporters, and store its waits and its deliveries."""
 
         def on_delivered(reporter: str) -> None:
@@ -317,7 +341,7 @@ class IncidentKeeper:
                 self._submit_upkeep(each, lambda latest: confirm(latest, sent, reporter))
 
         waits = self._grouper.send(
-            name, report, policy, sent.undelivered, on_delivered=on_delivered, is_resent=sent.resends > 0
+            name, report, policy, sent.undelivered, on_delivered=on_delivered, is_overdue=is_overdue
         )
         if waits:
             self._grouped[name] = sent.transmission

@@ -18,7 +18,6 @@ from cronstable.engine.reporting.rules.alerts import ALERT, Incident, Page, remo
 from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import Job, Json
 from cronstable.model.rows import make_edit_row
-from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
 
@@ -88,17 +87,4 @@ class PageMover:
         if hook in FAILURE_EVENTS:
             failure = select_runs(snapshot.cluster_runs, job, self._loaded.node).judge().failure
             return None if failure is None else Report(hook, job, failure, self._loaded.hostname)
-        if not incident.breaches:
-            return None
-        limits = " and ".join(f"{check}Seconds" for check in incident.breaches)
-        record = RunRecord(
-            RunKey("", job.name, None),
-            Outcome.FAILURE,
-            exit_code=None,
-            started_at=None,
-            finished_at=self._host.clock.now().wall,
-            duration=None,
-            fail_reason=f"it still breaks {limits}",
-        )
-        facts = next(iter(snapshot.late.get(job.name, ())), None)
-        return Report("onLate", job, record, self._loaded.hostname, facts=facts)
+        return self._hooks.make_late_report(job, incident.breaches, snapshot) if incident.breaches else None

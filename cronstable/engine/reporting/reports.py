@@ -15,6 +15,7 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.config.report_sections import owns_mask_key
 from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.delivery import Chain, MakeNotifier, MessageDeliverer, QueuedMessage
@@ -46,6 +47,7 @@ class ReportSender(RunObserver):
     _host: Host
     _advisers: AdviserRegistry
     _observers: Observers
+    _mutes: PauseTracker
 
     def __attrs_post_init__(self) -> None:
         self._clock = self._host.clock
@@ -64,6 +66,8 @@ class ReportSender(RunObserver):
         self.pages = OpenPages()
         self.has_late_page: Callable[[Job], bool] = lambda job: False
         """Says whether a breach keeps the job's page of ``onLate`` open. ``IncidentKeeper`` sets it."""
+        self.hold: Callable[[Report, Callable[[], None]], None] = lambda report, on_stored: on_stored()
+        """Stores that a mute has held a hook's report back. ``IncidentKeeper`` sets it."""
         self.counts = self._deliverer.counts
 
     def load(self) -> None:
@@ -130,11 +134,31 @@ class ReportSender(RunObserver):
         return list(self._sections.select(get_sections(report.job, report.event)))
 
     def send_to(self, report: Report, reporters: Collection[str]) -> None:
-        """Queue a report for some of its reporters."""
+        """Queue a report for some of its reporters. A mute leaves out those that tell a person of a problem."""
+        held = []
+        if report.event != "onSuccess" and self.is_muted(report.job.name):
+            held = [name for name in self.list_mutable(report.job, report.event) if name in reporters]
         sections = get_sections(report.job, report.event)
-        self._submit(report, {name: sections.get(name) for name in reporters}, report.job.name)
-        if report.event in FAILURE_EVENTS and self.has_pager(report.job, [report.event]):
+        self._submit(report, {name: sections.get(name) for name in reporters if name not in held}, report.job.name)
+        if held:
+            self.hold(report, partial(self._end_deliveries, report, held))
+        elif report.event in FAILURE_EVENTS and self.has_pager(report.job, [report.event]):
             self.pages.open(report.record, [report.event], is_own=True)
+
+    def is_muted(self, job: str) -> bool:
+        """Return True if a mute holds back the job's messages now. ``job`` may be a former name."""
+        return bool(self._mutes.active) and self._mutes.find(self._loaded.names.get_present(job)) is not None
+
+    def list_mutable(self, job: Job, hook: str) -> list[str]:
+        """Return the reporters of a hook that a mute holds back."""
+        names = self._sections.select(get_sections(job, hook))
+        return [name for name in names if hook not in self._notifiers[name].descriptor.unmuted_hooks]
+
+    def _end_deliveries(self, report: Report, reporters: Collection[str]) -> None:
+        """Let the outbox drop a failure that a mute has held back."""
+        if report.event in FAILURE_EVENTS:
+            for name in reporters:
+                self._observers.notify(RunObserver.on_delivery_ended, report, name)
 
     def send_alert(
         self,

@@ -207,6 +207,19 @@ class ResumeJobs:
 
 
 @dataclass(frozen=True, slots=True)
+class MuteJobs(PauseJobs):
+    """A command to hold back the messages about the failures of jobs until the Unix time ``until``. The jobs run.
+
+    It selects jobs like ``PauseJobs``, and has the same outcome. It cannot ``protect``.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class UnmuteJobs(ResumeJobs):
+    """A command to end the mutes of jobs. Each job that still needs a person is then reported."""
+
+
+@dataclass(frozen=True, slots=True)
 class Drain:
     """A command to hand leadership over and stop competing for it. Without ``force``, the last candidate refuses."""
 
@@ -233,6 +246,8 @@ Command: TypeAlias = (
     | Resume
     | PauseJobs
     | ResumeJobs
+    | MuteJobs
+    | UnmuteJobs
     | Drain
     | Undrain
     | Shutdown
@@ -315,10 +330,11 @@ CommandOutcome: TypeAlias = Done | NoSuchJob | Refused
 class Action:
     """A command that ``node`` has received at the Unix time ``at``, or a reload that has changed something there.
 
-    ``kind``: ``start``, ``rerun``, ``cancel``, ``dismiss``, ``confirm``, ``pause``, ``resume``, ``drain``, ``undrain``,
-    ``shutdown`` or ``reload``. ``outcome``: ``done``, ``refused``, or ``unknown`` if the sender has stopped waiting.
+    ``kind``: ``start``, ``rerun``, ``cancel``, ``dismiss``, ``confirm``, ``pause``, ``resume``, ``mute``, ``unmute``,
+    ``drain``, ``undrain``, ``shutdown`` or ``reload``.
+    ``outcome``: ``done``, ``refused``, or ``unknown`` if the sender has stopped waiting.
     ``detail`` has the rest of the command in words, and ``result`` the rest of the outcome.
-    ``patterns``: those of a pause or a resume. ``tokens``: the labels of the tokens that a reload has changed.
+    ``patterns``: those that select the jobs. ``tokens``: the labels of the tokens that a reload has changed.
     """
 
     id: str

@@ -198,6 +198,8 @@ class HostSnapshot:
     """Further messages about this node that leave it healthy, by the reason of their condition."""
     stopped_jobs: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """The jobs that do not run because other nodes have different jobs, each with the cause."""
+    muted: Mapping[str, Pause] = field(default_factory=lambda: MappingProxyType({}))
+    """The mute of each job that has one. It has the fields of a pause, but the job runs."""
 
 
 class Host(Protocol):

@@ -86,6 +86,8 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     heard: tuple[str, ...] = ()  # the ``asks`` of other nodes that this node has read
     confirmed: tuple[str, ...] = ()  # the changes among those that this leader has logged
     pause_set: PauseSet | None = field(default=None, name="book")
+    mutes: str | None = None  # the digest of the mutes; a node of 2.9 sends none
+    mute_set: PauseSet | None = None
     sketch: Sketch | None = None
     missing: dict[str, Names] = {}  # by another job set: this node's jobs that it lacks
     duties: Duties | None = None  # only while some node has another job set

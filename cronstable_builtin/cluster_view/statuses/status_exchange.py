@@ -70,6 +70,7 @@ class StatusExchange:
     _state: StateClient
     _exchange: Callable[[], PeerExchange | None]
     _pauses: PauseTracker
+    _mutes: PauseTracker
     _differences: DifferenceFinder
     _clock: Clock
     _ids: Ids
@@ -95,6 +96,9 @@ class StatusExchange:
         self._known_peers: frozenset[str] = frozenset()
         self._pause_set = PauseSet()
         self._digest = ""
+        self._mute_set = PauseSet()
+        self._mute_digest = ""
+        self._announce_mutes_until = -math.inf
         self._job_set = ""
         self._published: NodeStatus | None = None
         self._count = 0
@@ -314,6 +318,8 @@ class StatusExchange:
             if status.pause_set is not None and status.pause_set != self._pauses.pause_set:
                 self._pauses.merge(status.pause_set)
                 self._claims.wake()
+            if status.mute_set is not None and status.mute_set != self._mutes.pause_set:
+                self._mutes.merge(status.mute_set)
             has_new_request = not set(status.asks).issubset(() if old is None else old.status.asks)
             if has_new_request and self._may_answer(status):
                 self._quick_until = boot + QUICK_FOR
@@ -349,6 +355,7 @@ class StatusExchange:
         # Followers that have only learnt of a change leave its announcement to the leader.
         announces = boot < self._announce_pauses_until and (log is not None or self._claims.entry is None)
         sends_pauses = announces or self._asks or any(other.pauses != self._digest for other in others)
+        mute_set = self._offer_mutes(others, boot)
         sketch, missing = self._differences.get_details()
         notices = {topic: each for topic, each in self._notices.items() if each}
         jobs_notice = notices.pop(DIFFERENT_JOBS, None)
@@ -363,6 +370,8 @@ class StatusExchange:
             heard=tuple(asked)[:MAX_LISTED],
             confirmed=tuple(confirmed),
             pause_set=pause_set if sends_pauses else None,
+            mutes=self._mute_digest,
+            mute_set=mute_set,
             sketch=sketch,
             missing=missing,
             duties=self._duties,
@@ -379,6 +388,15 @@ class StatusExchange:
             zone=zone,
         )
 
+    def _offer_mutes(self, others: Sequence[NodeStatus], boot: float) -> PauseSet | None:
+        """Return the mutes if they have just changed, or if another node has different ones."""
+        if self._mutes.pause_set != self._mute_set:
+            self._mute_set = self._mutes.pause_set
+            self._mute_digest = compute_pause_digest(self._mute_set)
+            self._announce_mutes_until = boot + ANNOUNCE_FOR
+        is_disputed = any(other.mutes not in (None, self._mute_digest) for other in others)
+        return self._mute_set if is_disputed or boot < self._announce_mutes_until else None
+
     def describe_zones(self) -> str | None:
         """Return the warning about nodes with another time zone, or None."""
         if self._zones.own is None:
@@ -389,7 +407,8 @@ class StatusExchange:
         """Return True if the status has something that another node needs."""
         # Only an entry can be withdrawn. Elsewhere, a status without the calls has to replace the last one.
         had_calls = self._claims.entry is None and self._published is not None and bool(self._published.calls)
-        has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
+        has_set = status.pause_set is not None or status.mute_set is not None
+        has_details = has_set or status.sketch is not None or bool(status.calls) or had_calls
         announces = self._boot() < max(self._announce_until, self._announce_pauses_until)
         others = self.list_statuses()
         has_problem = any(each.has_problem for each in (status, *others))

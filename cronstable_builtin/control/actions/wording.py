@@ -19,6 +19,7 @@ from cronstable.plugin.contract.commands import (
     DismissOccurrences,
     Done,
     Drain,
+    MuteJobs,
     Pause,
     PauseJobs,
     Refused,
@@ -30,6 +31,7 @@ from cronstable.plugin.contract.commands import (
     Shutdown,
     StartRun,
     Undrain,
+    UnmuteJobs,
 )
 
 MAX_TEXT: Final = 500
@@ -58,9 +60,11 @@ def add_command(blank: Action, command: Command) -> Action:
             by, detail = replace(blank.by, reason=command.note), f"until {_format_time(command.until)}"
             if command.protect:
                 detail += ", protected"
-            return _add_jobs(replace(blank, kind="pause", by=by, detail=detail), command)
+            kind = "mute" if isinstance(command, MuteJobs) else "pause"
+            return _add_jobs(replace(blank, kind=kind, by=by, detail=detail), command)
         case Resume() | ResumeJobs():
-            return _add_jobs(replace(blank, kind="resume"), command)
+            kind = "unmute" if isinstance(command, UnmuteJobs) else "resume"
+            return _add_jobs(replace(blank, kind=kind), command)
         case Drain():
             return replace(blank, kind="drain", forced=command.force)
         case Undrain():
@@ -158,7 +162,7 @@ def format_log_line(action: Action, *, is_group: bool) -> str:
         words.append(f"of jobs {names}" if is_group else f"of job {names}")
     words.append(action.detail)
     if by.reason:
-        noun = "note" if action.kind == "pause" else "reason"
+        noun = "note" if action.kind in ("pause", "mute") else "reason"
         words.append(f'with the {noun} "{by.reason[:MAX_TEXT]}"')
     origin = f"{by.channel}, as {by.alias}" if by.alias else by.channel
     words.append(f"by {by.label} ({origin}):")

@@ -60,14 +60,6 @@ def find_due(schedule: Schedule, pauses: Sequence[PauseInterval], after: float, 
     return due if due is not None and due <= now else None
 
 
-def find_return(versions: Sequence[JobVersion]) -> EpochSeconds:
-    """Return when a job that was disabled or removed last came back, or 0. ``versions`` are oldest first."""
-    for earlier, later in reversed(list(pairwise(versions))):
-        if earlier.is_disabled or earlier.until != later.since:
-            return later.since
-    return 0
-
-
 def find_schedule_start(versions: Sequence[JobVersion]) -> EpochSeconds:
     """Return since when a job has had its present schedule, under any name. 0 stands for unknown."""
     for earlier, later in reversed(list(pairwise(versions))):

@@ -49,7 +49,7 @@ def actions_command(
     count: int | None,
     as_json: bool,
 ) -> None:
-    """List who has started, rerun, cancelled, dismissed, paused or resumed jobs, or drained a node, newest first.
+    """List who has started, rerun, cancelled, dismissed, paused or muted jobs, or drained a node, newest first.
 
     The list covers all nodes. It includes each reload that has changed a job or a token. JOB is a name, or a pattern
     with * and ?. WHO is the label of the caller's token. A name after "as" comes from the caller, and is not verified.

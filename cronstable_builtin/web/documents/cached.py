@@ -30,7 +30,7 @@ ENTRIES_PER_TURN: Final = 20
 # Tuples compare their items by identity first, so comparing the unchanged parts of two snapshots is cheap.
 _get_status_inputs = attrgetter("next_fires", "live", "waiting")
 _get_run_inputs = attrgetter(
-    "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources", "scopes"
+    "history", "last_runs", "paused", "muted", "reboot_pending", "retries", "late", "queued", "resources", "scopes"
 )
 _get_repair_inputs = attrgetter("undone", "blocked_jobs", "alerts", "stopped_jobs")
 _get_cluster_inputs = attrgetter("election_configured", "cluster", "slots", "blocked", "drained", "stopping")
@@ -170,7 +170,7 @@ def _collect_inputs(snapshot: HostSnapshot, job: Job) -> object:
     """Return every value that a job's entry in GET /jobs depends on, except its countdown."""
     name = job.name
     view = snapshot.cluster
-    by_job = (snapshot.history, snapshot.last_runs, snapshot.paused, snapshot.late, snapshot.slots)
+    by_job = (snapshot.history, snapshot.last_runs, snapshot.paused, snapshot.muted, snapshot.late, snapshot.slots)
     active_runs = [(run, snapshot.resources.get(run.key.run_id)) for run in snapshot.live.get(name, ())]
     has_schedule_ended = name in snapshot.next_fires and snapshot.next_fires[name] is None
     placement = None if view is None else (view.distribution, view.owners, view.available_owners)

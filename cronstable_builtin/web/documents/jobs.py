@@ -191,6 +191,8 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> JobExtrasJson
         entry["rebootPending"] = True
     if job.name in snapshot.queued:
         entry["queued"] = True
+    if (mute := snapshot.muted.get(job.name)) is not None:
+        entry["muted"] = describe_pause(mute)
     limits = options.raw.get("sla")
     if isinstance(limits, dict):
         entry["sla"] = _describe_sla(limits, snapshot.late.get(job.name, ()))

@@ -61,6 +61,7 @@ TO_REPAIR: Final = _gauge("job_to_repair", "How much of the job is to repair, in
 RUNNING: Final = _gauge("job_running", "Active runs.", "job_name")
 SLOW: Final = _gauge("job_slow", "While a run is active: 1 from twice the job's median duration.", "job_name")
 PAUSED: Final = _gauge("job_paused", "1 while the job is paused.", "job_name")
+MUTED: Final = _gauge("job_muted", "1 while the job is muted.", "job_name")
 NEXT_RUN: Final = _gauge("job_next_run_timestamp_seconds", "The next scheduled time, if there is one.", "job_name")
 LAST_RUN: Final = _gauge("job_last_run_timestamp_seconds", "When the last run ended.", "job_name")
 LAST_DURATION: Final = _gauge("job_last_run_duration_seconds", "How long the last run took.", "job_name")

@@ -72,6 +72,7 @@ class SampleInputs(Struct, frozen=True):
     counters: JobMetrics | None
     running: int
     paused: bool
+    muted: bool
     due: int | None
     last: RunRecord | None
     late: tuple[Lateness, ...]
@@ -92,6 +93,7 @@ def collect_job_facts(
             counters=snapshot.tally.jobs.get(name),
             running=len(snapshot.live.get(name, ())),
             paused=name in snapshot.paused,
+            muted=name in snapshot.muted,
             due=snapshot.next_fires.get(name),
             last=None if last is None else last.run,
             late=snapshot.late.get(name, ()),
@@ -132,6 +134,7 @@ def collect_job(facts: SampleInputs) -> Iterator[Sample]:
     if facts.running:
         yield f.SLOW, name, facts.slow
     yield f.PAUSED, name, facts.paused
+    yield f.MUTED, name, facts.muted
     if facts.due is not None:
         yield f.NEXT_RUN, name, facts.due
     yield from _collect_last_run(facts)

@@ -15,22 +15,24 @@ MAX_NAMED: Final = 5
 """The most jobs or pauses in one text."""
 
 
-def describe_effects(snapshot: HostSnapshot, done: Done, until: float | None, by: str) -> PauseEffectsJson:
-    """Return the effects of a command from ``by``. ``until`` is None for a resume."""
+def describe_effects(
+    snapshot: HostSnapshot, done: Done, until: float | None, by: str, noun: str = "pause"
+) -> PauseEffectsJson:
+    """Return the effects of a command from ``by``. ``until`` is None for a resume. ``noun`` may also be "mute"."""
     effects: PauseEffectsJson = {}
     of_others = [each for each in done.replaced if each.by != by]
     if until is None:
-        shortened = _describe_groups(of_others)
+        shortened = _describe_groups(of_others, noun)
         warnings = [*_warn("ends", shortened)]
     else:
-        shortened = _describe_groups(each for each in done.replaced if until < each.until)
+        shortened = _describe_groups((each for each in done.replaced if until < each.until), noun)
         # The resume after this pause would end the other one, and could no longer name it.
-        covered = _describe_groups(each for each in of_others if each.protected_until < each.until <= until)
+        covered = _describe_groups((each for each in of_others if each.protected_until < each.until <= until), noun)
         warnings = [*_warn("shortens", shortened), *_warn("takes the place of", covered)]
     if shortened:
         effects["shortens"] = shortened
     if done.kept:
-        effects["keeps"] = _describe_groups(done.kept)
+        effects["keeps"] = _describe_groups(done.kept, noun)
     if warnings:
         effects["warning"] = "; ".join(warnings)
     visible = [name for name in done.blocked if name in snapshot.jobs]
@@ -49,19 +51,21 @@ def list_paused_ancestors(snapshot: HostSnapshot, job: str) -> list[JobsPauseJso
         required = {parent for scope in snapshot.scopes.get(name, ()) for parent in scope.required}
         reached += sorted(required - seen)
         seen |= required
-    return _describe_groups(snapshot.paused[name] for name in reached[1:] if name in snapshot.paused)
+    return _describe_groups((snapshot.paused[name] for name in reached[1:] if name in snapshot.paused), "pause")
 
 
-def _describe_groups(pauses: Iterable[Pause]) -> list[JobsPauseJson]:
+def _describe_groups(pauses: Iterable[Pause], noun: str) -> list[JobsPauseJson]:
     """Return each pause once, with its jobs. The one that ends last comes first."""
     jobs: dict[Pause, list[str]] = {}
     for pause in sorted(pauses, key=lambda each: -each.until):
         jobs.setdefault(replace(pause, job=""), []).append(pause.job)
-    return [{**describe_pause(each), "jobs": names, "text": _name_pause(each, names)} for each, names in jobs.items()]
+    return [
+        {**describe_pause(each), "jobs": names, "text": _name_pause(each, names, noun)} for each, names in jobs.items()
+    ]
 
 
-def _name_pause(pause: Pause, jobs: Sequence[str]) -> str:
-    kind = "protected pause" if pause.protected_until >= pause.until else "pause"
+def _name_pause(pause: Pause, jobs: Sequence[str], noun: str) -> str:
+    kind = f"protected {noun}" if pause.protected_until >= pause.until else noun
     text = f"the {kind} of {', '.join(jobs[:MAX_NAMED])}"
     if len(jobs) > MAX_NAMED:
         text += f" and {len(jobs) - MAX_NAMED:,} more"

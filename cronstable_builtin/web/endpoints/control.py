@@ -1,4 +1,4 @@
-"""The endpoints that pause and resume jobs, and that drain this node."""
+"""The endpoints that pause and mute jobs, and that drain this node."""
 
 from __future__ import annotations
 
@@ -11,13 +11,14 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import Done, Drain, Json, Pause, PauseJobs, Resume, ResumeJobs, Undrain
-from cronstable_builtin.answers.actions import DrainedJson, PausedJson
+from cronstable.api import Done, Drain, Json, MuteJobs, Pause, PauseJobs, Resume, ResumeJobs, Undrain, UnmuteJobs
+from cronstable_builtin.answers.actions import ChangeJson, DrainedJson, MutedJson, PausedJson
 from cronstable_builtin.answers.requests import (
     MAX_NAME_LENGTH,
     MAX_NOTE_LENGTH,
     MAX_PAUSE_SECONDS,
     DrainJson,
+    MuteJobsJson,
     PauseJobsJson,
     PauseJson,
     ReasonJson,
@@ -32,7 +33,8 @@ from cronstable_builtin.web.server.responses import fail, respond_json
 from cronstable_builtin.web.server.routes import get, post
 
 DEFAULT_PAUSE_SECONDS: Final = 3600
-_PAUSE_KEYS: Final = ("durationSeconds", "until", "note", "by", "protect")
+_MUTE_KEYS: Final = ("durationSeconds", "until", "note", "by")
+_PAUSE_KEYS: Final = (*_MUTE_KEYS, "protect")
 _SELECTION_KEYS: Final = ("jobs", "patterns", "all", "tags", "dryRun", "keepOthers")
 
 
@@ -69,6 +71,23 @@ class ControlEndpoints:
         done = await self._run_for_jobs(request, body, ResumeJobs(*_parse_selection(body)), alias="")
         return self._respond_paused(request, done, pause=None, selection=body)
 
+    @post("/mute", "Hold back the messages about the failures of jobs", MutedJson, 400, 404, 409, body=MuteJobsJson)
+    async def _mute(self, request: web.Request) -> web.Response:
+        body = await _read_body(request, (*_SELECTION_KEYS, *_MUTE_KEYS))
+        jobs, patterns = _parse_selection(body)
+        mute, alias = self._parse_pause(request, job="", body=body)
+        command = MuteJobs(jobs, patterns, mute.until, mute.note, mute.since, mute.by, mute.channel)
+        done = await self._run_for_jobs(request, body, command, alias)
+        change = self._describe_change(request, done, mute, noun="mute", has_count=True)
+        return respond_json(MutedJson(muted=describe_pause(mute), **change))
+
+    @post("/unmute", "End the mutes of jobs, and tell what still fails", MutedJson, 400, 404, 409, body=ResumeJobsJson)
+    async def _unmute(self, request: web.Request) -> web.Response:
+        body = await _read_body(request, _SELECTION_KEYS)
+        done = await self._run_for_jobs(request, body, UnmuteJobs(*_parse_selection(body)), alias="")
+        change = self._describe_change(request, done, None, noun="mute", has_count=True)
+        return respond_json(MutedJson(muted=None, **change))
+
     async def _run_for_jobs(
         self, request: web.Request, body: Mapping[str, Json], command: PauseJobs | ResumeJobs, alias: str
     ) -> Done:
@@ -86,20 +105,29 @@ class ControlEndpoints:
         self, request: web.Request, done: Done, pause: Pause | None, *, selection: Mapping[str, Json] | None = None
     ) -> web.Response:
         """Answer a pause, or a resume if ``pause`` is None. ``selection`` is the body of a request for several jobs."""
-        snapshot = self._context.host.snapshot()
-        if pause is None:
-            by = join_names(self._context.identify_caller(request).name, alias="")
-            answer = PausedJson(paused=None, **describe_effects(snapshot, done, until=None, by=by))
-        else:
+        state = None
+        if pause is not None:
             state = describe_pause(replace(pause, protected_until=pause.until) if pause.protect else pause)
-            answer = PausedJson(paused=state, **describe_effects(snapshot, done, pause.until, pause.by))
-        if selection is not None:
+        change = self._describe_change(request, done, pause, noun="pause", has_count=selection is not None)
+        return respond_json(PausedJson(paused=state, **change))
+
+    def _describe_change(
+        self, request: web.Request, done: Done, begun: Pause | None, *, noun: str, has_count: bool
+    ) -> ChangeJson:
+        """Return what a command has done to the pauses or mutes. ``begun`` is None if it has ended them."""
+        snapshot = self._context.host.snapshot()
+        if begun is None:
+            by = join_names(self._context.identify_caller(request).name, alias="")
+            answer = ChangeJson(**describe_effects(snapshot, done, None, by, noun))
+        else:
+            answer = ChangeJson(**describe_effects(snapshot, done, begun.until, begun.by, noun))
+        if has_count:
             answer["count"] = get_count(done)
         if done.confirmed is not None:
             answer["confirmed"] = done.confirmed
         if done.message is not None:
             answer["message"] = done.message
-        return respond_json(answer)
+        return answer
 
     @get("/drain/status", "Tell whether this node is drained and idle", DrainedJson)
     async def _get_drain(self, request: web.Request) -> web.Response:

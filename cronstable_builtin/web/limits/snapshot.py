@@ -19,7 +19,7 @@ PASSED: Final = (
 """The fields that tell of no job. The last three are only looked up, by a run, a pool or a job that the token has."""
 BY_JOB: Final = (
     *("live", "next_fires", "history", "last_runs", "days", "retries", "late", "slots", "waiting"),
-    *("undone", "blocked_jobs", "alerts", "stopped_jobs"),
+    *("undone", "blocked_jobs", "alerts", "stopped_jobs", "muted"),
 )
 JOB_SETS: Final = ("reboot_pending", "reboot_ran", "queued", "unread_jobs")
 

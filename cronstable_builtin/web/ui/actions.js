@@ -8,6 +8,7 @@ import {
   askConfirmations,
   askDismiss,
   askDismissIncident,
+  askMute,
   askPause,
   askRerun,
   askReruns,
@@ -243,13 +244,23 @@ export class JobActions {
     if (!this.#isRefused()) await this.#changePause(names, "resume", {}, ["Resuming", "Resumed"]);
   }
 
+  async mute(...names) {
+    if (this.#isRefused()) return;
+    const body = await askMute(describeJobs(names));
+    if (body) await this.#changePause(names, "mute", body, ["Muting", "Muted"]);
+  }
+
+  async unmute(...names) {
+    if (!this.#isRefused()) await this.#changePause(names, "unmute", {}, ["Unmuting", "Unmuted"]);
+  }
+
   /** Return the answers of a dry run. A node before 2.8 refuses it, and the real request shows any other error. */
   #planPause(names, verb, body) {
     const send = (jobs) => this.#api.post(verb, { ...body, jobs, dryRun: true }).catch(() => ({}));
     return Promise.all(splitNames(names).map(send));
   }
 
-  /** Pause or resume jobs, and say how far the command has reached. */
+  /** Pause, resume, mute or unmute jobs, and say how far the command has reached. */
   async #changePause(selected, verb, body, [doing, done]) {
     const names = selected.filter((name) => !this.#model.jobs.get(name)?.removed);
     if (!names.length) return showToast(`${describeJobs(selected)}: not in this node's configuration`, "error");

@@ -343,12 +343,7 @@ const PAUSE_LENGTHS = [
  *
  * `blocked` is the promise of a text that names the jobs that stop too. `present` is a job that has a pause. */
 export function askPause(name, blocked, mayProtect, present) {
-  const length = h(
-    "select",
-    { autofocus: true, id: "pause-length" },
-    PAUSE_LENGTHS.map(([text, seconds]) => h("option", { value: seconds }, text)),
-  );
-  const note = h("input", { id: "pause-note", maxlength: 500, placeholder: "optional reason", autocomplete: "off" });
+  const fields = createLengthFields();
   const protect = h("input", { type: "checkbox", id: "pause-protect" });
   const protectText = "Protect it, so that a limited token cannot shorten or resume it";
   const children = h("div", { role: "status" });
@@ -359,19 +354,40 @@ export function askPause(name, blocked, mayProtect, present) {
       renderHint("Scheduled runs are skipped during the pause. You can still start the job manually."),
       present ? renderPresentPause(present) : null,
       children,
-      h("label", { for: "pause-length" }, "For"),
-      length,
-      h("label", { for: "pause-note" }, "Note"),
-      note,
+      fields.elements,
       mayProtect ? h("label", { class: "check" }, protect, protectText) : null,
     ],
     yes: "Pause",
-    answer: () => ({
+    answer: () => ({ ...fields.read(), ...(protect.checked && { protect: true }) }),
+  });
+}
+
+/** Ask for the length and note of a mute. Resolves to the request body, or to null. */
+export function askMute(name) {
+  const fields = createLengthFields();
+  const hint = "Runs go on, and their failures send no message. At the end, you are told what still fails.";
+  return showDialog({
+    title: `Mute ${name}`,
+    body: [renderHint(hint), fields.elements],
+    yes: "Mute",
+    answer: fields.read,
+  });
+}
+
+function createLengthFields() {
+  const length = h(
+    "select",
+    { autofocus: true, id: "pause-length" },
+    PAUSE_LENGTHS.map(([text, seconds]) => h("option", { value: seconds }, text)),
+  );
+  const note = h("input", { id: "pause-note", maxlength: 500, placeholder: "optional reason", autocomplete: "off" });
+  return {
+    elements: [h("label", { for: "pause-length" }, "For"), length, h("label", { for: "pause-note" }, "Note"), note],
+    read: () => ({
       durationSeconds: Number(length.value),
       ...(note.value.trim() ? { note: note.value.trim() } : {}),
-      ...(protect.checked && { protect: true }),
     }),
-  });
+  };
 }
 
 function renderPresentPause({ name, paused }) {
@@ -379,17 +395,25 @@ function renderPresentPause({ name, paused }) {
   return h("p", { class: "note" }, `${name} is already paused ${describePause(paused)}.`, rule);
 }
 
-/** Ask whether to end the `pauses` early. They are the `shortens` of a dry run, and `verb` is "pause" or "resume". */
+// By command: what it shortens, the first word of the question, and the button that agrees.
+const SHORTEN_WORDS = {
+  pause: ["pause", "Shorten", "Shorten"],
+  resume: ["pause", "End", "Resume anyway"],
+  mute: ["mute", "Shorten", "Shorten"],
+  unmute: ["mute", "End", "Unmute anyway"],
+};
+
+/** Ask whether to end the `pauses` or mutes early. They are the `shortens` of a dry run of the command `verb`. */
 export function askShorten(verb, pauses) {
+  const [noun, action, yes] = SHORTEN_WORDS[verb];
   const describe = ({ jobs, by, until, note, protected_until: isProtected }) => [
     h("b", {}, nameSome(jobs)),
-    `: paused${by && ` by ${by}`} until `,
+    `: ${noun}d${by && ` by ${by}`} until `,
     until ? renderTime(until) : "further notice",
     `${note && ` (${note})`}${isProtected ? ", protected" : ""}`,
   ];
-  const [action, yes] = verb === "pause" ? ["Shorten", "Shorten"] : ["End", "Resume anyway"];
   return showDialog({
-    title: `${action} ${pauses.length === 1 ? "this pause" : "these pauses"}?`,
+    title: `${action} ${pauses.length === 1 ? `this ${noun}` : `these ${noun}s`}?`,
     body: pauses.map((each) => h("p", {}, describe(each))),
     yes,
     danger: true,

@@ -88,6 +88,7 @@ const ICON_PATHS = {
   failed: "M4 4l8 8M12 4l-8 8",
   running: "M5 3.2l8 4.8-8 4.8z",
   paused: "M5.5 3.5v9M10.5 3.5v9",
+  muted: "M3.5 11.5h9L11 9.5V7a3 3 0 0 0-6 0v2.5zM7 13.5h2M2.5 2.5l11 11",
   off: "M3.5 8h9",
   cancelled: "M8 2.5a5.5 5.5 0 100 11 5.5 5.5 0 000-11M4.2 4.2l7.6 7.6",
   blocked: "M3 4l4.5 4L3 12M8.5 4l4.5 4-4.5 4",

@@ -143,6 +143,7 @@ export class Drawer {
       describeNodes(job),
       canCancel(job),
       Boolean(job.paused),
+      Boolean(job.muted),
       job.enabled,
       rights,
       this.#mayRerun(job),
@@ -249,6 +250,9 @@ export class Drawer {
       job.paused
         ? renderButton("ok", "Resume", () => this.#actions.resume(name))
         : renderButton("paused", "Pause…", () => this.#actions.pause(name)),
+      job.muted
+        ? renderButton("ok", "Unmute", () => this.#actions.unmute(name))
+        : renderButton("muted", "Mute…", () => this.#actions.mute(name)),
       needsRepair && run,
     ];
   }

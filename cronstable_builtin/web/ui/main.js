@@ -41,6 +41,8 @@ const actions = {
   cancel: (name) => commands.cancel(name),
   pause: (...names) => commands.pause(...names),
   resume: (...names) => commands.resume(...names),
+  mute: (...names) => commands.mute(...names),
+  unmute: (...names) => commands.unmute(...names),
   togglePause: (name) => (model.jobs.get(name)?.paused ? commands.resume(name) : commands.pause(name)),
   handleKey: handleJobKey,
   navigate,

@@ -42,6 +42,7 @@ import { renderCauses } from "./incidents/causes.js";
 import { getLook } from "./model.js";
 import { VirtualList } from "./rows.js";
 import { createSearch } from "./search.js";
+import { describePause } from "./job/about.js";
 import { Selection } from "./selection.js";
 import { renderRowTags } from "./tags.js";
 
@@ -83,7 +84,7 @@ export class JobsView {
   #order = [];
   #hovered = false;
 
-  /** `actions` holds show, run, cancel, pause and resume, which take a job name, and getOpenJob. */
+  /** `actions` holds show, run, cancel, pause, resume, mute and unmute, which take a job name, and getOpenJob. */
   constructor(model, incidents, actions) {
     this.#model = model;
     this.#incidents = incidents;
@@ -91,6 +92,8 @@ export class JobsView {
     const commands = [
       ["paused", "Pause…", actions.pause],
       ["ok", "Resume", actions.resume],
+      ["muted", "Mute…", actions.mute],
+      ["ok", "Unmute", actions.unmute],
     ];
     this.#selection = new Selection(commands, () => this.#rows.draw());
   }
@@ -518,6 +521,7 @@ function renderBadges(job) {
   if (job.running_on && !["running", "stuck"].includes(job.state)) all.push(h("span", { class: "tag run" }, "running"));
   if (job.paused && job.state !== "paused") all.push(h("span", { class: "tag warn" }, "paused"));
   if (job.paused?.note) all.push(h("span", { class: "tag reason", title: job.paused.note }, job.paused.note));
+  if (job.muted) all.push(h("span", { class: "tag warn", title: describePause(job.muted) }, "muted"));
   if (job.runner) all.push(h("span", { class: "tag runner", title: `runner: ${job.runner}` }, job.runner));
   if (job.onNodes) all.push(h("span", { class: "tag", title: "onNodes" }, `on ${job.onNodes.join(", ")}`));
   if (job.queued) all.push(h("span", { class: "tag" }, "queued"));

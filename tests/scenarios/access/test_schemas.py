@@ -61,6 +61,8 @@ BODIES = {
     "/jobs/{name}/dismiss": {"scheduledAt": AT, "reason": "checked"},
     "/pause": {"jobs": ["{name}"]},
     "/resume": {"jobs": ["{name}"]},
+    "/mute": {"jobs": ["{name}"]},
+    "/unmute": {"jobs": ["{name}"]},
 }
 """What a route needs."""
 REPLACES = {"all": ("jobs",), "incident": ("scheduledAt",), "from": ("scheduledAt",), "to": ("scheduledAt",)}
@@ -231,6 +233,7 @@ async def test_the_published_answers_leave_room_for_further_fields_and_values():
     assert closed == {
         "Dismiss",
         "Drain",
+        "MuteJobs",
         "Pause",
         "PauseJobs",
         "Rerun",

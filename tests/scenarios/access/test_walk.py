@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 import anyio
 import pytest
 
-from cronstable.api import HostSnapshot, Pause, StartRun
+from cronstable.api import HostSnapshot, MuteJobs, Pause, StartRun
 from cronstable_builtin.web.limits import snapshot as limits
 from tests.daemons import DUE, virtual
 from tests.log_stores import Places, add_plugin
@@ -50,6 +50,8 @@ BODIES = {
     "/jobs/{name}/dismiss": lambda _: {"scheduledAt": "2027-01-15T08:00:00Z", "reason": "no"},
     "/pause": lambda name: {"jobs": ["web-failed", name]},
     "/resume": lambda name: {"patterns": [name]},
+    "/mute": lambda name: {"jobs": [name]},
+    "/unmute": lambda name: {"patterns": [name]},
     "/rerun/step": lambda name: {"occurrences": [{"job": "web-failed"}, {"job": name}]},
     "/rerun": lambda name: {"occurrences": [{"job": "web-failed"}, {"job": name}]},
 }
@@ -63,11 +65,12 @@ def script(process):
 
 
 async def prepare(site):
-    """Have hidden jobs that are running, failed, retrying, paused, removed and invalid."""
+    """Have hidden jobs that are running, failed, retrying, paused, muted, removed and invalid."""
     site.script = script
     nodes = await site.start_all()
     await site.wait_until(-5)
     await nodes[0].do(Pause("zebra-paused", DUE + 9000, "zebra's note", protect=True))
+    await nodes[0].do(MuteJobs(("zebra-paused",), (), DUE + 9000, "zebra's note"))
     await site.wait_until(5)
     await nodes[1].do(StartRun("zebra-running"))
     for jobs in ([*OWN, *HIDDEN], [*OWN, *HIDDEN, job("zebra-invalid", "61 * * * *")]):
@@ -120,7 +123,7 @@ async def walk_tags(site, node, paths):
     parameters = {path: paths[path].get("get", {}).get("parameters", ()) for path in paths}
     gets = [path for path in paths if any(each.get("name") == "tag" for each in parameters[path])]
     assert len(gets) == 6
-    for path in (*gets, "/pause", "/resume"):
+    for path in (*gets, "/pause", "/resume", "/mute", "/unmute"):
         assert MARK in (await ask("admin", path, "shared")).text, path
         own, other, unknown = [await ask("team", path, tag) for tag in ("shared", "zebra-tag", "web-x-tag")]
         assert (own.status, MARK in own.text) == (200, False), path

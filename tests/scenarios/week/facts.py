@@ -7,7 +7,7 @@ after each full minute.
 
 import anyio
 
-from cronstable.api import Done, Drain, Pause, StartRun, template_variables
+from cronstable.api import Done, Drain, MuteJobs, Pause, StartRun, template_variables
 from tests.daemons import DUE, REPORT
 from tests.scenarios.paging_site import PAGER
 from tests.scenarios.week.story import AFTER, END, EVENT, Fact, at
@@ -123,6 +123,31 @@ async def reminder(job):
     assert job.messages == ["failing"]
     await job.wait_until(235)  # Reminders are checked once a minute. An interval that began anew would end at 240.
     return classify(job.messages, kept=["failing", "reminder"], lost=["failing"])
+
+
+async def list_muted_messages(job):
+    """Let the job's one run fail during a mute. Return the messages before and after the mute's end."""
+    job.plan(FAILS)
+    assert isinstance(await job.node.do(MuteJobs((job.name,), (), DUE + 200)), Done)
+    await job.wait_until(199)
+    during = job.messages
+    await job.wait_until(END)
+    return during, job.messages
+
+
+@fact("a mute", schedule=at(AFTER), alert=REPORT)
+async def muted(job):
+    return classify(await list_muted_messages(job), kept=([], ["failing"]), lost=(["failing"], ["failing"]))
+
+
+@fact("an alert that a mute holds", schedule=at(0), alert=REPORT)
+async def muted_alert(job):
+    return classify(await list_muted_messages(job), kept=([], ["failing"]), lost=([], []))
+
+
+@fact("a hook that a mute holds", schedule=at(0), onFailure=PAGER)
+async def muted_hook(job):
+    return classify(await list_muted_messages(job), kept=([], ["onFailure"]), lost=([], []))
 
 
 @fact(

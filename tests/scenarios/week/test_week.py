@@ -31,6 +31,9 @@ the page of onLate             | kept     kept    kept   kept      kept    kept
 alert.afterFailures            | kept     kept    kept   kept      kept    kept
 an alert's recovery            | kept     kept    kept   kept      kept    kept
 alert.repeatAfter              | kept     kept    kept   kept      kept    kept
+a mute                         | kept     kept    kept   kept      kept    kept
+an alert that a mute holds     | kept     kept    kept   kept      kept    kept
+a hook that a mute holds       | kept     kept    kept   kept      kept    kept
 monitor.untilRepaired          | kept     kept    kept   kept      kept    kept
 the metric of the last success | kept     lost    kept   kept      lost    kept
 that a cron line was told      | kept     -       kept   kept      told    kept

@@ -36,6 +36,7 @@ class Incident(Struct, frozen=True, rename="camel"):
 
     ``run``: the history row of the latest run. ``kind``: the latest message's type, or None before the first.
     ``undelivered``: the reporters that have not confirmed that message. ``messages``: the number of messages so far.
+    With a ``kind`` and no ``messages``, a mute has held the first message back.
     ``gaps``: the first time, the reason and the count of the latest rows of missed runs, to recognise a repeated one.
     ``failed_time``: which success ends the streak. See ``covers``.
     ``waits_for_repair``: a success has ended the streak, but occurrences are still undone.
@@ -45,6 +46,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     ``destinations``: by hook, or for ``alert``, the hash of its reporters. See ``destinations.py``.
     ``pages``: the pages that the incident has to close. An alert lists only those under former names of its job.
     ``breaches``: by ``sla`` check, when its breach was first seen. Only the incident of a job's hooks has them.
+    ``held``: the hooks whose reports a mute has held back. They are in that incident too.
     """
 
     job: str
@@ -67,6 +69,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     destinations: Mapping[str, str] = field(default_factory=dict)
     pages: tuple[Page, ...] = ()
     breaches: Mapping[str, float] = field(default_factory=dict)
+    held: tuple[str, ...] = ()
 
     @property
     def occurrences(self) -> int:
@@ -119,7 +122,7 @@ def add_failure(
         # The pending retry also stands for the manual runs that have failed meanwhile.
         ended = min(ended, policy.after_failures) - 1
         runs = incident.streak
-    if incident.kind is None and not is_tolerated(options, ended, runs, policy.after_failures):
+    if not incident.messages and not is_tolerated(options, ended, runs, policy.after_failures):
         return _send(replace(incident, kind="failing"), policy, now)
     return send_if_due(incident, policy, now)
 
@@ -153,7 +156,7 @@ def add_missed(
         incident = replace(incident, run=row.stored, streak=incident.streak + new, gaps=gaps)
     # A stuck run has one row, however many occurrences it holds back.
     is_stuck = not all(row.record.missed for row in rows)
-    if incident.kind is None and (
+    if not incident.messages and (
         is_stuck or not is_tolerated(options, incident.occurrences, 0, policy.after_failures)
     ):
         return _send(replace(incident, kind="failing"), policy, now)
@@ -177,8 +180,9 @@ def add_recovery(
     incident: Incident, run: Mapping[str, Any], policy: AlertPolicy, now: float, *, has_undone: bool
 ) -> Incident:
     """End the streak or the wait for a repair. A streak that caused no alert ends without a message."""
-    if incident.kind is None:
-        return replace(incident, kind="recovered", run=run)
+    is_owed = incident.kind is not None and has_undone
+    if not (incident.messages or is_owed):
+        return replace(incident, kind="recovered", run=run, waits_for_repair=False)
     return _send(replace(incident, kind="recovered", run=run, waits_for_repair=has_undone), policy, now)
 
 
@@ -196,8 +200,8 @@ def remove_pages(incident: Incident, ended: Collection[Page]) -> Incident | None
 
 
 def keep_if_needed(incident: Incident) -> Incident | None:
-    """Return the incident of a job's hooks if it has a breach or a page."""
-    return incident if incident.breaches or incident.pages else None
+    """Return the incident of a job's hooks if it has a breach, a page or a held report."""
+    return incident if incident.breaches or incident.pages or incident.held else None
 
 
 def rename(incident: Incident, job: str, run: Mapping[str, Any], *, for_hooks: bool) -> Incident:
@@ -215,14 +219,15 @@ def merge_renamed(present: Incident | None, renamed: Incident) -> Incident:
         return renamed  # Only this one has told of the failure, so it must send the recovery.
     for page in renamed.pages:
         present = add_page(present, page)
-    return replace(present, breaches={**present.breaches, **renamed.breaches})
+    held = tuple(dict.fromkeys((*present.held, *renamed.held)))
+    return replace(present, breaches={**present.breaches, **renamed.breaches}, held=held)
 
 
 def send_if_due(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
     """Send a reminder, or resend an undelivered message, if its time has come."""
     # A clock that was set back a long way must not silence the reminders.
     waited = abs(now - incident.sent_at)
-    if incident.kind is not None and incident.is_open and 0 < policy.repeat_after <= waited:
+    if incident.messages and incident.is_open and 0 < policy.repeat_after <= waited:
         return remind(incident, policy, now)
     delay = RESEND_DELAY * 2**incident.resends
     is_overdue = any(_measure_delay(incident, reporter, now) >= delay for reporter in incident.undelivered)
@@ -234,6 +239,41 @@ def send_if_due(incident: Incident, policy: AlertPolicy, now: float) -> Incident
 def remind(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
     """Send a reminder now, unless the incident has ended."""
     return _send(replace(incident, kind="reminder"), policy, now) if incident.is_open else incident
+
+
+def hold_back(before: Incident | None, after: Incident) -> Incident:
+    """Return a muted job's changed incident without the message of that change. The end of an alert goes out."""
+    if not after.is_open:
+        return after
+    if before is None or not before.is_open:
+        return replace(after, messages=0, sent_at=0.0, resends=0, undelivered=(), waits_until={})
+    if before.transmission == after.transmission:
+        return after
+    # A new streak takes the place of an incident that waits for a repair. It must still close that one's page.
+    is_continued = after.kind is None and before.kind is not None
+    return replace(
+        after,
+        kind="reminder" if is_continued else after.kind,
+        messages=before.messages,
+        sent_at=before.sent_at,
+        resends=before.resends,
+        undelivered=before.undelivered,
+        waits_until=before.waits_until,
+    )
+
+
+def is_untold(incident: Incident, unmuted_at: float) -> bool:
+    """Return True if an open alert has sent nothing at all, or nothing since the end of its job's last mute."""
+    if incident.kind is None or not incident.is_open:
+        return False
+    return not incident.messages or incident.sent_at < unmuted_at
+
+
+def tell(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
+    """Send the first message of an open incident, or else a reminder."""
+    if incident.messages or not incident.is_failing:
+        return remind(incident, policy, now)
+    return _send(replace(incident, kind="failing"), policy, now)
 
 
 def resend_if_lost(incident: Incident, now: float) -> Incident:

@@ -34,6 +34,7 @@ JOB_STREAM_PREFIXES: Final = (
     "inflight",
     "slots",
     "paused",
+    "muted",
     "undone",
 )
 """The prefixes of the streams that belong to a job."""

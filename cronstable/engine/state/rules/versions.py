@@ -8,7 +8,7 @@ import math
 from collections import Counter
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, tzinfo
-from itertools import chain
+from itertools import chain, pairwise
 from types import MappingProxyType
 from typing import Final
 
@@ -338,3 +338,11 @@ class VersionIndex:
         """Return the last version of each job that is not among the configured ``names``."""
         former = sorted(self._former.items())
         return [versions[-1] for job, versions in former if job not in names]
+
+
+def find_return(versions: Sequence[JobVersion]) -> EpochSeconds:
+    """Return when a job that was disabled or removed last came back, or 0. ``versions`` are oldest first."""
+    for earlier, later in reversed(list(pairwise(versions))):
+        if earlier.is_disabled or earlier.until != later.since:
+            return later.since
+    return 0

@@ -1,4 +1,4 @@
-// What a job's page begins with: its description, its tags and its pause.
+// What a job's page begins with: its description, its tags, its pause and its mute.
 
 import { formatAddress, parseAddress } from "../address.js";
 import { h, renderIcon } from "../dom.js";
@@ -9,17 +9,18 @@ const LINK = /(\bhttps?:\/\/[^\s<>"`\p{C}]+)/iu;
 const PUNCTUATION = ".,;:!?'*”’»。";
 const OPENING_BRACKETS = { ")": "(", "]": "[", "}": "{" };
 
-/** Return the elements for those of the three that the job has. */
-export function renderAbout({ description, tags, paused }) {
+/** Return the elements for those of the four that the job has. */
+export function renderAbout({ description, tags, paused, muted }) {
   const parts = [
     description && h("p", { class: "description block" }, renderLinks(description.trim())),
     tags?.length && h("p", { class: "tag-links" }, tags.map(renderTagLink)),
-    paused && renderPause(paused),
+    paused && renderPause(paused, "paused", "Paused"),
+    muted && renderPause(muted, "muted", "Muted"),
   ];
   return parts.filter(Boolean);
 }
 
-/** Describe a pause, such as "until resumed by ops: new disks". */
+/** Describe a pause or a mute, such as "until resumed by ops: new disks". */
 export function describePause({ until, by, caller, note, protected_until: protectedUntil }) {
   const who = caller ? formatCaller(caller, by) : by;
   const parts = [
@@ -31,9 +32,9 @@ export function describePause({ until, by, caller, note, protected_until: protec
   return parts.filter(Boolean).join("");
 }
 
-function renderPause(pause) {
+function renderPause(pause, icon, word) {
   const text = renderLinks(describePause(pause));
-  return h("p", { class: "note pause" }, renderIcon("paused"), " ", h("b", {}, "Paused"), " ", text);
+  return h("p", { class: "note pause" }, renderIcon(icon), " ", h("b", {}, word), " ", text);
 }
 
 function renderTagLink(tag) {

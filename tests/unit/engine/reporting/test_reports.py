@@ -144,6 +144,7 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
             mask=make_secrets(host.clock, host.threads).mask_answer,
             host=host,
             observers=Observers(host.log),
+            mutes=Mock(active={}),
         )
         created = World(host, bus, loaded, reports)
         async with tasks:
@@ -317,6 +318,7 @@ def test_a_notifier_can_set_its_own_timeout() -> None:
             mask=make_secrets(host.clock, host.threads).mask_answer,
             host=host,
             observers=Observers(host.log),
+            mutes=Mock(active={}),
         )
         async with tasks:
             reports.on_report(Report("onLate", job(onLate=to("x")), record()))
@@ -348,6 +350,7 @@ def test_an_exception_in_longest_send_loses_only_that_message() -> None:
             mask=make_secrets(host.clock, host.threads).mask_answer,
             host=host,
             observers=Observers(host.log),
+            mutes=Mock(active={}),
         )
         async with tasks:
             reports.on_report(Report("onLate", job(onLate=to("x")), record()))

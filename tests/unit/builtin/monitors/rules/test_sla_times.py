@@ -6,8 +6,8 @@ import pytest
 
 from cronstable.cron.expression import Schedule
 from cronstable.engine.gate.rules.pauses import PauseInterval
-from cronstable.engine.state.rules.versions import JobVersion
-from cronstable_builtin.monitors.rules.sla_times import count_idle, find_due, find_return, find_schedule_start
+from cronstable.engine.state.rules.versions import JobVersion, find_return
+from cronstable_builtin.monitors.rules.sla_times import count_idle, find_due, find_schedule_start
 
 MINUTELY = Schedule.parse("* * * * *", job_name="job", zone=UTC)
 

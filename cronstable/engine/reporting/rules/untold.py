@@ -1,0 +1,41 @@
+"""Chooses the row that a late message is about. ``untold.py`` decides when such a message is due."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from cronstable.model.account import Series
+from cronstable.model.decision import STUCK
+from cronstable.model.health import JobHealth
+from cronstable.model.job import Job
+from cronstable.model.job_state import FAILED
+from cronstable.model.rows import make_unknown_end_row
+from cronstable.model.runs import RowKind, RunRecord
+
+
+def choose_problem(
+    job: Job, health: JobHealth, undone: Sequence[Series], node: str, *, with_missed: bool
+) -> RunRecord | None:
+    """Return the newest row that needs a person, and that would have sent an alert. A blocked child sends none."""
+    rows = [row for place, row in health.unrecovered if place in (None, node)]
+    if health.to_repair:  # Otherwise a retry is still under way.
+        rows += (each.row for each in undone if each.row is not None and each.job == job.name)
+    alerting = (row for row in rows if _is_alerting(job, row, with_missed=with_missed))
+    return max(alerting, key=lambda row: row.order, default=None)
+
+
+def _is_alerting(job: Job, row: RunRecord, *, with_missed: bool) -> bool:
+    if row.kind in FAILED or row.skip_reason == STUCK:
+        return True
+    if row.kind is RowKind.CANCELLED:
+        return job.options.only_if_last_succeeded
+    return with_missed and row.missed
+
+
+def make_hook_row(problem: RunRecord) -> RunRecord:
+    """Return the row for the report of a failure hook, which gets no skips."""
+    if problem.skip_reason != STUCK:
+        return problem
+    reason = f"stuck: {problem.skip_detail}"
+    started_at = problem.started_at or problem.finished_at
+    return make_unknown_end_row(problem.key, started_at=started_at, at=problem.finished_at, reason=reason)

@@ -1,0 +1,70 @@
+"""Mutes and unmutes jobs for the whole cluster, and reports which nodes may still send their messages."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from attrs import define
+
+from cronstable.engine.gate.rules.pauses import PauseChange
+from cronstable.model.clock import Seconds
+from cronstable.plugin.contract.commands import Done
+from cronstable_builtin.cluster_view.rules.node_status import POLL_INTERVAL, QUICK_INTERVAL
+from cronstable_builtin.cluster_view.shared_runs import SharedRuns
+from cronstable_builtin.control.pause_commands import CHECK_INTERVAL, NOT_CONNECTED, THROUGH_STORE, PauseCommands
+
+ANSWER_TIMEOUT: Final[Seconds] = POLL_INTERVAL + 2
+"""How long a change waits for the other nodes. Each reads the statuses once in that time."""
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class MuteCommands(PauseCommands):
+    """Executes the commands on the tracker of the mutes.
+
+    Any node can send a message, so a mute waits for all nodes, and not for the leader. It stays out of the claim log.
+    """
+
+    _runs: SharedRuns
+
+    def _predict(self, change: PauseChange, *, is_group: bool) -> Done:
+        return replace(super()._predict(change, is_group=is_group), blocked=())  # The jobs' children still run.
+
+    async def _share(self, given: PauseChange, *, protects: bool) -> tuple[bool, str]:
+        """Return whether each node that is up has confirmed the change, and a message for the operator."""
+        change = self._stamp(given, protects=False)
+        is_shared = self._pauses.add(change, share=True)
+        later = THROUGH_STORE if self._state.shared else "it reaches them once they can hear this node"
+        if not is_shared:
+            rest = THROUGH_STORE if self._state.shared else "this holds on this node only"
+            return False, f"not confirmed: the nodes cannot exchange more separate mutes, so use a pattern; {rest}"
+        if self._status_exchange.find_transport() is None:
+            return False, f"not confirmed: {later}" if self._state.shared else NOT_CONNECTED
+        unheard = await self._wait_for_nodes(change)
+        older = sorted(each.node for each in self._status_exchange.list_statuses() if each.mutes is None)
+        problems = []
+        if older and change.pause is not None:
+            problems.append(f"messages are still sent by {', '.join(older)}, because mutes need version 2.10")
+        if unheard:
+            problems.append(f"no answer from {', '.join(unheard)}; {later}")
+        if problems:
+            return False, f"not confirmed: {'; '.join(problems)}"
+        return True, f"confirmed by {', '.join(sorted({self._loaded.node, *self._list_informed(change)}))}"
+
+    async def _wait_for_nodes(self, change: PauseChange) -> list[str]:
+        """Return the nodes that may be up, and have not answered. If the nodes are not known, wait the whole time."""
+        with self._status_exchange.ask(change.id):
+            await self._clock.sleep(2 * QUICK_INTERVAL)  # The next read shows the nodes that have just started.
+            await self._runs.refresh()
+            knows_nodes = self._runs.get_coverage().source != "none"
+            members = {each.name for each in self._runs.list_members() if each.status in ("up", "unknown")}
+
+            def list_unheard() -> list[str]:
+                nodes = members | {each.node for each in self._status_exchange.list_statuses() if each.is_candidate}
+                return sorted(nodes.difference([self._loaded.node], self._list_informed(change)))
+
+            def is_answered() -> bool:
+                return knows_nodes and not list_unheard()
+
+            await self._status_exchange.wait_until(is_answered, ANSWER_TIMEOUT, CHECK_INTERVAL)
+        return list_unheard()

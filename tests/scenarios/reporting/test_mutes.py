@@ -1,0 +1,340 @@
+"""Mutes, and alerts that are turned on, with whole daemons on virtual time."""
+
+import json
+
+import anyio
+import pytest
+
+from cronstable.api import MuteJobs, Refused, RerunOccurrence, StartRun, UnmuteJobs, template_variables
+from tests.daemons import DUE, REPORT, virtual
+from tests.scenarios.paging_site import PAGER, edit_all, list_subjects, run_with_pager
+from tests.scenarios.reporting.test_groups import chat, list_told, make_site
+from tests.setups import SETUPS, Containers, GossipCluster, Guide, OneMachine
+from tests.terminal import fetch, type_in
+
+END = 200
+ALERT = {"alert": {"report": chat()}}
+
+
+class GossipInContainers(GossipCluster):
+    """Each restart brings an empty disk."""
+
+    async def restart(self, node):
+        await node.stop()
+        self.get_contents(node.name).__init__()
+        return await self.start(node.name)
+
+
+def job(name, *seconds, **keys):
+    schedule = [f"{second % 60} {second // 60} 8 * * * *" for second in seconds]
+    return {"name": name, "command": name, "schedule": schedule, **(keys or ALERT)}
+
+
+async def mute(node, *patterns, until=END):
+    return await node.do(MuteJobs((), patterns or ("*",), DUE + until))
+
+
+def list_alerts(site):
+    return sorted((each["name"], each["alert"] or each["event"]) for each in site.read)
+
+
+def find_follower(site):
+    return next((node for node in site.running_nodes if not node.leads), site.running_nodes[0])
+
+
+@pytest.mark.parametrize("setup", SETUPS)
+@virtual
+async def test_a_mute_sends_nothing_and_then_tells_exactly_the_jobs_that_still_fail(setup):
+    jobs = job("broken", 10), job("flaky", 10, 100), job("fine", 10), job("loud", 10)
+    async with make_site(setup, *jobs) as site:
+        site.failing.remove("fine")
+        await site.start_all()
+        await site.wait_for_leader()
+        done = await mute(find_follower(site), "[bf]*")
+        assert (done.detail, done.confirmed) == (3, None if setup is OneMachine else True)
+        await site.wait_until(50)
+        site.failing.remove("flaky")
+        await site.wait_until(END - 1)
+        assert list_alerts(site) == [("loud", "failing")]
+        assert sorted(each.job for each in site.starts) == ["broken", "fine", "flaky", "flaky", "loud"]
+        await site.wait_until(END + 5)
+        assert list_alerts(site) == [("broken", "failing"), ("loud", "failing")]
+        assert "provider.example answers 503" in site.read[-1]["short_message"]
+        for node in site.running_nodes:
+            await site.restart(node)
+            await anyio.sleep(30)
+        await anyio.sleep(130)
+        assert len(site.read) == 2
+
+
+@pytest.mark.parametrize("setup", [OneMachine, Guide, Containers, GossipCluster, GossipInContainers])
+@pytest.mark.parametrize("keys", [ALERT, {"onFailure": {"report": chat()}}], ids=["alert", "hook"])
+@virtual
+async def test_a_failure_is_told_once_although_each_node_has_restarted_during_the_mute(setup, keys):
+    async with make_site(setup, job("x", 10, **keys)) as site:
+        await site.start_all()
+        await mute(await site.wait_for_leader())
+        await site.wait_until(20)
+        for node in site.running_nodes:
+            await site.restart(node)
+            await anyio.sleep(40)
+        await site.wait_until(END - 1)
+        assert site.read == []
+        await site.wait_until(END + 200)
+        assert list_alerts(site) == [("x", "failing" if keys is ALERT else "onFailure")]
+
+
+@pytest.mark.parametrize("setup", [Guide, GossipCluster])
+@pytest.mark.parametrize("keys", [ALERT, {"onPermanentFailure": {"report": chat()}}], ids=["alert", "hook"])
+@virtual
+async def test_the_next_leader_tells_the_failure_of_a_leader_that_has_died(setup, keys):
+    async with make_site(setup, job("x", 10, **keys)) as site:
+        await site.start_all()
+        await mute(leader := await site.wait_for_leader())
+        await site.wait_until(30)
+        leader.kill()
+        await site.wait_until(END - 1)
+        assert site.read == []
+        await site.wait_until(END + 200)
+        assert [each["name"] for each in site.read] == ["x"]
+
+
+@pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
+@virtual
+async def test_a_mute_that_ends_while_all_nodes_are_down_is_told_after_their_start(setup):
+    async with make_site(setup, job("x", 10), job("hooked", 10, onFailure={"report": chat()})) as site:
+        nodes = await site.start_all()
+        await mute(await site.wait_for_leader())
+        await site.wait_until(30)
+        for node in nodes:
+            await node.stop()
+        await site.wait_until(END + 100)
+        await site.start_all()
+        await anyio.sleep(200)
+        assert list_alerts(site) == [("hooked", "onFailure"), ("x", "failing")]
+
+
+@pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
+@virtual
+async def test_unmute_sends_one_group_at_once_and_includes_an_alert_that_was_open_before(setup):
+    alert = {"report": chat(), "groupInterval": 600, "repeatAfter": 60}
+    jobs = job("early", 0, alert=alert), job("waiting", 2, alert=alert), *(job(name, 30, alert=alert) for name in "xy")
+    async with make_site(setup, *jobs) as site:
+        await site.start_all()
+        await site.wait_until(5)
+        assert (await type_in(find_follower(site), "mute --all --for 2h")).code == 0
+        await site.wait_until(700)
+        assert list_told(site) == ["early"]
+        assert (await type_in(find_follower(site), "unmute --all")).code == 0
+        await anyio.sleep(10)
+        assert [sorted(each["jobs"]) for each in site.read] == [["early"], ["early", "waiting", "x", "y"]]
+
+
+@virtual
+async def test_what_is_to_repair_is_told_although_the_job_runs_again():
+    jobs = job("ran-again", 10, 20, 60, onMissed="run-all", **ALERT), job("repaired", 10, onMissed="run-all", **ALERT)
+    async with make_site(OneMachine, *jobs) as site:
+        [node] = await site.start_all()
+        await mute(node)
+        await site.wait_until(30)
+        site.failing.clear()
+        await node.do(RerunOccurrence("repaired"))
+        await site.wait_until(END - 1)
+        assert site.read == []
+        await site.wait_until(END + 100)
+        subject = "Cron job 'ran-again' still needs a repair: 2 occurrences are not done"
+        assert [each["subject"] for each in site.read] == [subject]
+
+
+@virtual
+async def test_missed_runs_are_held_back_and_a_paused_job_is_told_too():
+    async with make_site(OneMachine, job("x", 10, alert={"report": chat(), "onMissed": True})) as site:
+        [node] = await site.start_all()
+        await mute(node, until=900)
+        await node.stop()
+        await site.wait_until(700)
+        node = await site.restart(node)
+        await site.wait_until(890)
+        assert (await type_in(node, "pause x")).code == 0
+        assert site.read == []
+        await site.wait_until(905)
+        assert [each["subject"] for each in site.read] == ["Cron job 'x' missed 1 run"]
+
+
+@pytest.mark.parametrize("hook", ["alert", "onFailure"])
+@virtual
+async def test_a_page_that_is_open_closes_during_a_mute_and_a_held_one_opens_after_it(hook):
+    site = OneMachine(job("open", 0, 60, **{hook: PAGER}), job("held", 30, 300, **{hook: PAGER}))
+    site.failing = {"open", "held"}
+    async with run_with_pager(site):
+        await site.wait_until(5)
+        await mute(site.running_nodes[0])
+        await site.wait_until(40)
+        site.failing = set()
+        await site.wait_until(END - 1)
+        assert site.pages == [("open", "open"), ("open", "close")]
+        await site.wait_until(310)
+        assert site.pages[2:] == [("held", "open"), ("held", "close")]
+
+
+@virtual
+async def test_a_page_that_waits_for_a_repair_closes_after_a_further_failure_during_a_mute():
+    retry = {"retry": {"maximumRetries": 1, "initialDelay": 2, "maximumDelay": 2}}
+    site = OneMachine(job("x", 0, 10, 40, alert=PAGER, onMissed="run-all", onFailure=retry))
+    async with run_with_pager(site):
+        for second, failing in (-1, {"x"}), (5, set()), (20, {"x"}):
+            await site.wait_until(second)
+            site.failing = failing
+        await mute(node := site.running_nodes[0])
+        told = list(site.pages)
+        await site.wait_until(60)
+        site.failing = set()
+        assert (await type_in(node, "rerun --to-repair --yes")).code == 0
+        await site.wait_until(END + 100)
+        assert site.pages == [*told, ("x", "close")]
+
+
+@virtual
+async def test_shell_hooks_mailto_and_check_ins_go_on_but_the_shell_of_an_alert_waits():
+    hooks = {"onFailure": {"report": {**REPORT["report"], **chat(), "mailto": {"to": "ann"}}}}
+    monitor = {"url": {"value": "https://checks.example.org/x"}, "start": False}
+    async with make_site(OneMachine, job("x", 10, alert=REPORT, monitor=monitor, **hooks)) as site:
+        [node] = await site.start_all()
+        await mute(node)
+        await site.wait_until(END - 1)
+        assert sorted((each["room"], each["alert"]) for each in site.read) == [("mailto", None), ("shell", None)]
+        assert ["/fail" in str(url) for url in site.requests] == [True]
+        await site.wait_until(END + 100)
+        assert sorted((each["room"], each["alert"]) for each in site.read[2:]) == [("ops", None), ("shell", "failing")]
+
+
+@pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
+@virtual
+async def test_only_a_breach_that_lasts_is_told_after_a_mute(setup):
+    keys = {"sla": {"maxTimeSinceSuccessSeconds": 70}, "onLate": {"report": chat()}}
+    async with make_site(setup, job("stale", 0, **keys), job("back", 0, END - 5, END + 50, **keys)) as site:
+        site.failing.clear()
+        await site.start_all()
+        await mute(await site.wait_for_leader())
+        await site.wait_until(END - 10)
+        assert site.read == []
+        assert (await site.wait_for_leader()).snapshot().late.keys() == {"stale", "back"}
+        await site.wait_until(END + 90)
+        assert list_alerts(site) == [("stale", "onLate")]
+
+
+@virtual
+async def test_the_views_show_the_failure_and_the_mute():
+    async with make_site(Guide, job("x", 10), job("y", 10)) as site:
+        await site.start_all()
+        await site.wait_for_leader()
+        node = find_follower(site)
+        muted = await type_in(node, "mute x --until 2027-01-15T10:00Z --reason upgrade")
+        assert muted.text == "muted x until 2027-01-15 10:00 UTC; confirmed by a, b, c\n"
+        await site.wait_until(30)
+        status = (await type_in(node, "status")).text
+        assert "2 jobs, 2 failed, 1 muted" in status
+        assert "muted until 2027-01-15 10:00 UTC: upgrade" in status
+        why = (await type_in(node, "why x")).text
+        assert why.startswith("x failed")
+        assert "x is muted until 2027-01-15 10:00 UTC (upgrade), so it sends no alert." in why
+        metrics = (await fetch(node, "/metrics")).splitlines()
+        assert {'cronstable_job_muted{job_name="x"} 1.0', 'cronstable_job_muted{job_name="y"} 0.0'} <= set(metrics)
+        assert (await type_in(node, "unmute x --reason over")).text == "unmuted x; confirmed by a, b, c\n"
+        actions = json.loads(await fetch(node, "/actions"))["actions"]
+        assert [(each["action"], each["reason"]) for each in actions] == [("unmute", "over"), ("mute", "upgrade")]
+
+
+@virtual
+async def test_a_mute_and_a_pause_of_one_job_do_not_touch_each_other():
+    async with make_site(Guide, job("x", 10)) as site:
+        await site.start_all()
+        node = await site.wait_for_leader()
+        await mute(node)
+        assert (await type_in(node, "resume --all --yes")).code == 0
+        assert [(set(each.snapshot().muted), set(each.snapshot().paused)) for each in site.nodes] == [
+            ({"x"}, set())
+        ] * 3
+        assert (await type_in(node, "pause x")).code == 0
+        await node.do(UnmuteJobs(("x",), ()))
+        assert (set(node.snapshot().muted), set(node.snapshot().paused)) == (set(), {"x"})
+        assert isinstance(await node.do(MuteJobs(("x",), (), DUE + END, protect=True)), Refused)
+
+
+@virtual
+async def test_mutes_leave_the_room_of_the_pauses_free_and_reach_all_nodes_beyond_their_own():
+    names = [f"job-{number:03}" for number in range(60)]
+    async with make_site(Guide, *(job(name, 3000) for name in names)) as site:
+        await site.start_all()
+        node = await site.wait_for_leader()
+        outcomes = [await node.do(MuteJobs((name,), (), DUE + 3600, "n" * 400)) for name in names]
+        assert (outcomes[0].confirmed, outcomes[-1].confirmed) == (True, False)
+        assert (await type_in(node, "pause job-000 --strict")).code == 0
+        await anyio.sleep(20)
+        assert [len(each.snapshot().muted) for each in site.nodes] == [60] * 3
+
+
+# -- an alert that is turned on
+
+
+@pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
+@pytest.mark.parametrize("by", ["reload", "rollout", "down"])
+@virtual
+async def test_a_job_that_is_failing_when_its_alert_is_turned_on_is_told_once(setup, by):
+    def make_jobs(**alert):
+        keys = {"alert": {**PAGER, **alert}}
+        tolerated = job("tolerated", 0, alert={**keys["alert"], "afterFailures": 2})
+        return job("broken", 0, **keys), job("recovered", 0, 20, **keys), tolerated
+
+    site = setup(*make_jobs(enabled=False))
+    site.failing = {"broken", "recovered", "tolerated"}
+    async with run_with_pager(site):
+        await site.wait_until(10)
+        site.failing = set()
+        await site.wait_until(40)
+        await edit_all(site, *make_jobs(), by=by)
+        await site.wait_until(200)
+        assert list_subjects(site) == ["'broken' has failed"]
+        await edit_all(site, *make_jobs(), by="rollout")
+        await site.wait_until(400)
+        await (await site.wait_for_leader()).do(StartRun("broken"))
+        await site.wait_until(450)
+        assert list_subjects(site) == ["'broken' has failed", "'broken' has recovered"]
+
+
+@virtual
+async def test_an_alert_that_was_open_before_it_was_turned_off_comes_back_with_its_reminders():
+    alert = {**REPORT, "repeatAfter": 100}
+    site = OneMachine(job("x", 0, alert=alert))
+    site.failing = {"x"}
+    async with site.running():
+        await site.start_all()
+        for second, enabled in (10, False), (30, True):
+            await site.wait_until(second)
+            await edit_all(site, job("x", 0, alert={**alert, "enabled": enabled}))
+        await site.wait_until(200)
+        kinds = [template_variables(each)["alert"] for each in site.messages]
+        assert kinds == ["failing", "recovered", "failing", "reminder"]
+
+
+@virtual
+async def test_a_job_that_is_enabled_again_is_not_told_of_the_failure_before():
+    site = OneMachine(job("x", 0, alert=REPORT))
+    site.failing = {"x"}
+    async with site.running():
+        await site.start_all()
+        for second, enabled in (10, False), (30, True):
+            await site.wait_until(second)
+            await edit_all(site, job("x", 0, alert=REPORT, enabled=enabled), by="down")
+        await site.wait_until(200)
+        assert list_subjects(site) == ["'x' has failed", "'x' was disabled, so its alert ends"]
+
+
+@pytest.mark.parametrize("option", ["--for 31d", "--until 2020-01-01T00:00Z"])
+@virtual
+async def test_a_mute_without_a_near_end_is_refused_with_its_own_remedy(option):
+    async with make_site(OneMachine, job("x", 10)) as site:
+        [node] = await site.start_all()
+        result = await type_in(node, f"mute x {option}")
+        assert (result.code, dict(node.snapshot().muted)) == (1, {})
+        assert "a mute must end within the next 30d; for longer, set `alert: {enabled: false}`" in result.text
