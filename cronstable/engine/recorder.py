@@ -31,7 +31,7 @@ from cronstable.model.log_fields import about_result
 from cronstable.model.printable import escape_line
 from cronstable.model.rows import make_gap_row, make_skipped_row
 from cronstable.model.runs import RunKey, RunRecord
-from cronstable.model.state_words import name_row
+from cronstable.model.state_words import name_record
 from cronstable.plugin.contract.commands import Pause
 
 DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.FATE_UNKNOWN, Reason.STOPPING}
@@ -86,16 +86,18 @@ class RunRecorder:
     def _record_skip(self, key: RunKey, skip: Decision, now: float) -> None:
         """Log a final skip, and add its row. If the skip has no detail in words, the log shows its evidence."""
         detail = str(skip.evidence.get("detail", "")) if skip.reason in DETAILED_SKIPS else ""
-        row = make_skipped_row(key, at=now, reason=skip.reason.value)
+        row = make_skipped_row(key, at=now, reason=skip.reason.value, detail=detail or None)
+        if skip.reason in RULE_SKIPS and "cause" in skip.evidence:
+            row = replace(row, skip_cause=str(skip.evidence["cause"]))
         explanation = detail or _format_evidence(skip)
         suffix = f": {escape_line(explanation)}" if explanation else ""
         level = logging.INFO
         if skip.reason is Reason.PAUSED and (pause := self._pauses.active.get(key.job)) is not None:
             self._log_pause_once(pause, row)
             level = logging.DEBUG
-        state = name_row(row.outcome, skip.reason, skip_detail=detail)
+        state = name_record(row)
         self._log.log(level, "job %s: %s (%s)%s", key.job, state, skip.reason, suffix, extra=about_result(row))
-        self.add_row(replace(row, skip_detail=detail) if detail else row)
+        self.add_row(row)
 
     def _log_pause_once(self, pause: Pause, row: RunRecord) -> None:
         """Name a pause at the first time that it skips. The log of a frequent job would otherwise have little else."""

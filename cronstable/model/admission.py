@@ -67,6 +67,7 @@ class Admission:
     timeout: Seconds | None = None
     ask_at: float | None = None
     missed: bool = False
+    cause: str | None = None
 
     @classmethod
     def start(cls) -> Admission:
@@ -85,9 +86,13 @@ class Admission:
         return cls(Verdict.DEFER, reason, pool, timeout, ask_at)
 
     @classmethod
-    def skip(cls, reason: str, *, missed: bool = False) -> Admission:
-        """Skip the attempt. With ``missed``, the host logs a warning, and alerts if the job has ``alert.onMissed``."""
-        return cls(Verdict.SKIP, reason, missed=missed)
+    def skip(cls, reason: str, *, missed: bool = False, cause: str | None = None) -> Admission:
+        """Skip the attempt. With ``missed``, the host logs a warning, and alerts if the job has ``alert.onMissed``.
+
+        ``cause`` is a short code for ``reason``, which the history stores. With ``parent-not-ok``, the occurrence is
+        shown as "blocked". With any other code, it is shown as "skipped".
+        """
+        return cls(Verdict.SKIP, reason, missed=missed, cause=cause)
 
 
 @dataclass(frozen=True, slots=True)

@@ -171,7 +171,7 @@ RULE_SKIPS = frozenset(
     {Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, Reason.RULE_ERROR}
     | {Reason.WAIT_EXPIRED, Reason.WAIT_ABANDONED, Reason.TOO_MANY_WAITING}
 )
-"""The skips of admission rules. Their evidence has the rule's explanation as ``detail``."""
+"""The skips of admission rules. Their evidence has the rule's explanation as ``detail``, and any code as ``cause``."""
 
 REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType({reason.value: reason.clause for reason in Reason})
 """The clause of each reason code. Keys are strings, because a newer node may send unknown codes."""

@@ -1,4 +1,4 @@
-"""Reads the sentences that releases up to 2.9 have stored or sent without a code.
+"""Reads the sentences that releases up to 2.9, and their plugins, have stored or sent without a code.
 
 No other module looks into the wording of one of our messages. A caller comes here only if the code is missing. These
 releases do not change, so never adapt a pattern to a new wording.
@@ -61,3 +61,14 @@ def is_about_node(text: str, *, is_forbidden: bool) -> bool:
     if is_forbidden:
         return "web.authToken" in text
     return re.search(_ABOUT_NODE, text) is not None
+
+
+# -- rows -------------------------------------------------------------------------------------------------------------
+
+_PARENT_NOT_OK: Final = r" (failed|has no result|was (cancelled|interrupted|skipped)|is disabled)([,;]| and |$)"
+"""The rows of 2.8 say "was skipped" in place of "has no result"."""
+
+
+def names_parent_without_success(detail: str) -> bool:
+    """Return True if an admission rule's words for a skip say that a parent has no success."""
+    return re.search(_PARENT_NOT_OK, detail) is not None

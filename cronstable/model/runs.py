@@ -221,6 +221,7 @@ class RunRecord:
     ``is_silent``: the run wrote to no captured stream, so it has no log. An old row may not say that.
     ``former_name``: the name under which the row was recorded, if its job has been renamed since.
     ``error_line``: a failed run's first line with a text of ``failsWhen.outputContains``, with secrets masked.
+    ``skip_cause``: the code that an admission rule has given to ``Admission.skip``, if any.
     """
 
     key: RunKey
@@ -248,6 +249,7 @@ class RunRecord:
     is_silent: bool = field(default=False, compare=False, repr=False)
     former_name: str | None = field(default=None, compare=False, repr=False)
     error_line: str | None = field(default=None, compare=False, repr=False)
+    skip_cause: str | None = field(default=None, compare=False, repr=False)
 
     @property
     def kind(self) -> RowKind:

@@ -5,11 +5,11 @@ JSON keeps its own values, such as the outcome ``success``. The functions here t
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final
 
+from cronstable.model import older_texts
 from cronstable.model.decision import STUCK, Reason
 from cronstable.model.runs import Outcome, RowKind, RunRecord, classify_row
 
@@ -62,13 +62,8 @@ _SKIP_STATES: Final[Mapping[str | None, State]] = {
     STUCK: State.STUCK,
 }
 """The skips whose reason says more than their kind."""
-_PARENT_NOT_OK: Final = re.compile(
-    r" (failed|has no result|was (cancelled|interrupted|skipped)|is disabled)([,;]| and |$)"
-)
-"""Finds a parent without a success in a rule's explanation. The row has no other sign of what the rule refused.
-
-The rows of 2.8 say "was skipped" in place of "has no result".
-"""
+PARENT_NOT_OK: Final = "parent-not-ok"
+"""The ``skip_cause`` of an occurrence whose parent has no success."""
 
 
 def name_state(state: str) -> str:
@@ -82,24 +77,34 @@ def rank_state(word: str) -> float:
 
 
 def name_row(
-    outcome: str, skip_reason: str | None = None, fail_reason: str | None = None, skip_detail: str | None = None
+    outcome: str,
+    skip_reason: str | None = None,
+    fail_reason: str | None = None,
+    skip_detail: str | None = None,
+    skip_cause: str | None = None,
 ) -> str:
     """Return the word for a history row. Any other ``outcome``, such as ``running``, is returned as it is."""
     try:
         kind = classify_row(Outcome(outcome), fail_reason, skip_reason, skip_detail)
     except ValueError:
         return outcome
-    if skip_reason == Reason.NOT_ADMITTED and _PARENT_NOT_OK.search(skip_detail or ""):
+    if skip_reason == Reason.NOT_ADMITTED and _is_blocked(skip_cause, skip_detail):
         return State.BLOCKED
     return _SKIP_STATES.get(skip_reason) or _ROW_STATES.get(kind, State.SKIPPED)
 
 
+def _is_blocked(cause: str | None, detail: str | None) -> bool:
+    if cause is None:
+        return older_texts.names_parent_without_success(detail or "")
+    return cause == PARENT_NOT_OK
+
+
 def name_record(row: RunRecord) -> str:
     """Return ``name_row`` of a record."""
-    return name_row(row.outcome, row.skip_reason, row.fail_reason, row.skip_detail)
+    return name_row(row.outcome, row.skip_reason, row.fail_reason, row.skip_detail, row.skip_cause)
 
 
 def name_json_row(row: Mapping[str, object]) -> str:
     """Return ``name_row`` of a row in an answer of the HTTP API."""
-    texts = (row.get(key) for key in ("skip_reason", "fail_reason", "skip_detail"))
+    texts = (row.get(key) for key in ("skip_reason", "fail_reason", "skip_detail", "skip_cause"))
     return name_row(str(row.get("outcome")), *(text if isinstance(text, str) else None for text in texts))

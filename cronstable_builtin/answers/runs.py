@@ -59,6 +59,11 @@ class RunResultJson(FailTextJson, MissedJson, ManualStartJson):
     skip_detail: NotRequired[
         Annotated[str, Meta(description="An admission rule's words for a skip, such as `orders failed`.")]
     ]
+    skip_cause: NotRequired[
+        Annotated[
+            str, one_of("parent-not-ok", "parent-succeeded"), Meta(description="The rule's code for `skip_detail`.")
+        ]
+    ]
     handle: NotRequired[str]
     skipped_until: NotRequired[Annotated[Time | None, Meta(description="The last scheduled time of a gap.")]]
     skipped_count: NotRequired[Annotated[int, Meta(ge=1, description="The number of occurrences in a gap.")]]

@@ -178,6 +178,8 @@ def _to_decision(row: HistoryRow, verdict: str, at: str | None) -> DerivedDecisi
         evidence["by"] = row.get("started_by")
     if detail := row.get("skip_detail"):
         evidence["detail"] = detail
+    if cause := row.get("skip_cause"):
+        evidence["cause"] = cause
     reason = Reason.MANUAL.value if _is_manual(row) and not _is_dismissal(row) else row.get("skip_reason")
     missed: MissedJson = {"missed": True} if is_missed(str(row.get("skip_reason"))) else {}
     return {

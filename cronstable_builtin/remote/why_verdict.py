@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from cronstable.model.decision import REASON_KINDS, Reason, ReasonKind
 from cronstable.model.job import Json
-from cronstable.model.state_words import State, name_json_row, name_row, rank_state
+from cronstable.model.state_words import State, name_json_row, rank_state
 from cronstable_builtin.remote.waiting import HistoryRow
 from cronstable_builtin.remote.why_history import AnyDecision
 from cronstable_builtin.remote.why_records import get_evidence, get_explanation, require_time, select_runs
@@ -135,4 +135,10 @@ def name_decision(decision: AnyDecision) -> str:
         return State.NOT_KNOWN_HERE
     if decision["verdict"] == "defer":
         return State.WAITING
-    return name_row("skipped", decision["reason"], skip_detail=str(get_evidence(decision).get("detail")))
+    evidence = get_evidence(decision)
+    row = {
+        "skip_reason": decision["reason"],
+        "skip_detail": evidence.get("detail"),
+        "skip_cause": evidence.get("cause"),
+    }
+    return name_json_row({"outcome": "skipped", **row})

@@ -412,6 +412,7 @@ def test_the_page_names_each_row_as_the_commands_do(node: Any, open_page: Any) -
         "pool db is full",
     ):
         rows.append({"outcome": "skipped", "skip_reason": "not-admitted", "skip_detail": detail})
+        rows += [rows[-1] | {"skip_cause": cause} for cause in ("parent-not-ok", "parent-succeeded")]
     script = "async (rows) => rows.map((await import('./ui/format.js')).getRunState)"
     words = open_page(node.url).evaluate(script, rows)
     assert list(zip(rows, words, strict=True)) == [(row, name_json_row(row)) for row in rows]

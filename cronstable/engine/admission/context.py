@@ -108,3 +108,8 @@ class DaemonAdmissionContext:
 def get_detail(decision: Decision) -> str:
     """Return the explanation that a rule gave for a decision, or an empty string."""
     return str(decision.evidence.get("detail", ""))
+
+
+def get_cause(decision: Decision) -> str:
+    """Return the code that a rule gave for a skip, or an empty string."""
+    return str(decision.evidence.get("cause", ""))

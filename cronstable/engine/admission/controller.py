@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.engine.admission.context import AdmissionContext, WaitStore, get_detail
+from cronstable.engine.admission.context import AdmissionContext, WaitStore, get_cause, get_detail
 from cronstable.engine.admission.logged import LoggedWaits
 from cronstable.engine.admission.rules.elsewhere import Sighting
 from cronstable.engine.admission.rules.occupancy import describe_run
@@ -317,7 +317,8 @@ class AdmissionController(RunObserver):
         elif answer.verdict is Verdict.DEFER:
             attempt.finish(answer)
         elif is_logged and attempt.scheduled_at is not None:
-            self._open_gaps.skip_in_backlog(attempt.job.name, attempt.scheduled_at, answer.reason, get_detail(answer))
+            detail, cause = get_detail(answer), get_cause(answer)
+            self._open_gaps.skip_in_backlog(attempt.job.name, attempt.scheduled_at, answer.reason, detail, cause)
             attempt.finish(answer)
         else:
             self._stored.drop(waiter.key)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from cronstable.engine.admission.context import AdmissionContext, get_detail
+from cronstable.engine.admission.context import AdmissionContext, get_cause, get_detail
 from cronstable.engine.admission.rules.queue import AdmissionQueue, explain_overflow
 from cronstable.engine.admission.rules.statuses import ParentStatusTracker
 from cronstable.engine.admission.rules.waiter import Waiter
@@ -288,5 +288,7 @@ class LoggedWaits:
         if self._log is not None and self._log.waits.has(start.job, start.at):
             if decision.reason is Reason.DISABLED and start.job not in self._daemon.jobs:
                 self._queue.dropped.add((start.job, start.at))
-            self._log.waits.skip(Skip(start.job, start.at, decision.reason, get_detail(decision)))
+            self._log.waits.skip(
+                Skip(start.job, start.at, decision.reason, get_detail(decision), cause=get_cause(decision))
+            )
             self._claims.wake()

@@ -98,8 +98,8 @@ class OpenGaps:
         """Have the sweep ask ``is_behind`` whether a due occurrence belongs in the backlog."""
         self._claims.pending.backlog_checks.append(is_behind)
 
-    def skip_in_backlog(self, job: str, at: EpochSeconds, reason: Reason, detail: str = "") -> None:
+    def skip_in_backlog(self, job: str, at: EpochSeconds, reason: Reason, detail: str = "", cause: str = "") -> None:
         """Take an occurrence out of the backlog by logging a skip. It stays in ``backlog`` until that is written."""
         if (log := self._claims.open_log) is not None:
-            log.session.gaps.skip(job, at, reason, detail)
+            log.session.gaps.skip(job, at, reason, detail, cause)
             self._claims.wake()

@@ -49,7 +49,8 @@ class ClaimReports:
             self._log.warning("job %s: %s was claimed and is not known to have started", skip.job, due)
         # A provisional decision adds no second history row.
         has_row = self._abandoned.take_recorded(skip) or skip.reason == Reason.RETRY_SETTLED
-        evidence = MappingProxyType({"detail": skip.detail} if skip.detail else {})
+        facts = {"detail": skip.detail, "cause": skip.cause}
+        evidence = MappingProxyType({name: fact for name, fact in facts.items() if fact})
         decision = Decision(Verdict.SKIP, Reason(skip.reason), evidence)
         self._record(skip.job, skip.at, decision, provisional=has_row, rerun=skip.attempt)
         if skip.reason == Reason.DISABLED and skip.job not in self._gate.jobs:

@@ -53,6 +53,8 @@ def describe_run(record: RunRecord) -> RunResultJson:
     }
     if record.skip_detail:
         run["skip_detail"] = record.skip_detail
+    if record.skip_cause:
+        run["skip_cause"] = record.skip_cause
     if record.handle is not None:
         run["handle"] = record.handle
     if record.skipped_until is not None:

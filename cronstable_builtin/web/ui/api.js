@@ -1,11 +1,12 @@
 // The client for this node's HTTP API: authenticated requests, ETag caching and event streams.
 
+import { readRefusal } from "./older_texts.js";
+
 const REQUEST_TIMEOUT_MS = 10_000;
 const COMMAND_TIMEOUT_MS = 35_000; // a command may wait for other nodes
 const STREAM_TIMEOUT_MS = 45_000; // the node sends a ping every 15 s
 const RECONNECT_DELAYS_MS = [250, 500, 1000, 2000, 5000];
 const TOKEN_KEY = "cronstable-token";
-const TOKEN_REFUSAL = "a valid token is needed"; // a proxy may send the node's status and headers, but not its words
 const PROXY_REFUSAL = "you are no longer signed in at the proxy";
 
 /** A failed request. `body` holds the fields of the response.
@@ -164,8 +165,9 @@ async function findFailure(response) {
   if (ok || status === 304) return null;
   const problem = (await response.json().catch(() => null)) ?? {};
   const reason = typeof problem.error === "string" ? problem.error : null;
-  // Behind a proxy with a password, the node asks for a token with 403.
-  if (reason === TOKEN_REFUSAL) return new ApiError(401, reason);
+  if (reason && !problem.code) Object.assign(problem, readRefusal(reason));
+  // Behind a proxy with a password, the node asks for a token with 403. A proxy's own 401 does not have this code.
+  if (problem.code === "token-needed") return new ApiError(401, reason);
   if (status === 401 || (status === 403 && !reason)) return new ApiError(403, PROXY_REFUSAL);
   return new ApiError(status, reason ?? `status ${status}`, problem);
 }

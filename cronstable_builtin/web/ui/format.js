@@ -1,6 +1,7 @@
 // Formats times, durations and sizes. One time zone setting applies to the whole page.
 
 import { h, renderDim } from "./dom.js";
+import { readSkipCause } from "./older_texts.js";
 
 const zones = { utc: true };
 const skew = { ms: 0 }; // the node's clock minus the browser's
@@ -179,13 +180,12 @@ const DOUBTFUL_SKIPS = new Set(
   `fate-unknown claimed-not-started not-leader not-owner no-quorum conflict converging deadline-passed stale-view
   due-before-term manager-absent gate-error fenced claim-taken started-unclaimed`.split(/\s+/),
 );
-const PARENT_NOT_OK = / (failed|has no result|was (cancelled|interrupted|skipped)|is disabled)(,|;| and |$)/;
 
 /** Return the word for a history row, by the rules of cronstable/model/state_words.py. An active run has no outcome. */
-export function getRunState({ outcome, missed, skip_reason: reason, skip_detail: detail }) {
+export function getRunState({ outcome, missed, skip_reason: reason, skip_detail: detail, skip_cause: cause }) {
   if (SKIPS_WITH_OWN_WORD.includes(reason)) return reason;
   if (DOUBTFUL_SKIPS.has(reason)) return "may have run";
-  if (reason === "not-admitted" && PARENT_NOT_OK.test(detail)) return "blocked";
+  if (reason === "not-admitted" && (cause ?? readSkipCause(detail)) === "parent-not-ok") return "blocked";
   return missed ? "missed" : (OUTCOMES[outcome] ?? outcome ?? "running");
 }
 

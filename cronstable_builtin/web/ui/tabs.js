@@ -185,7 +185,9 @@ export function renderDecisions({ decisions, nodes }, runs, job, explain) {
   const active = (job.running_on ?? []).filter((run) => !ended.has(run.run_id));
   // Unlike the decisions to wait, the waiting attempts are those of all nodes and have current words.
   const current = [
-    ...decisions.filter((row) => row.reason !== "waiting").map((row) => ({ ...row, detail: row.evidence.detail })),
+    ...decisions
+      .filter((row) => row.reason !== "waiting")
+      .map((row) => ({ ...row, detail: row.evidence.detail, skip_cause: row.evidence.cause })),
     ...(job.waiting ?? []).map((each) => {
       const wait = `${each.attempt ? `${nameAttempt(each)} ` : ""}waiting ${describeWait(each)}`;
       return { ...each, decided_at: each.since, verdict: "defer", reason: "waiting", wait };
@@ -253,10 +255,10 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
 }
 
 /** Return the state of an occurrence, from the decision that counts and its last `run`, if it has one. */
-function nameVerdict({ verdict, reason, detail, missed }, run) {
+function nameVerdict({ verdict, reason, detail, skip_cause: cause, missed }, run) {
   if (verdict === "defer") return "waiting";
   if (verdict === "run") return getRunState(run ?? {});
-  return getRunState({ outcome: "skipped", skip_reason: reason, skip_detail: detail, missed });
+  return getRunState({ outcome: "skipped", skip_reason: reason, skip_detail: detail, skip_cause: cause, missed });
 }
 
 function renderAttempt(run, node) {

@@ -51,11 +51,11 @@ def test_only_jobs_with_the_keys_are_in_scope(rule):
     ("status", "starts", "otherwise"),
     [
         ("pending", "", Admission.wait("waits for orders")),
-        ("success", "success always", Admission.skip("orders succeeded")),
-        ("failure", "failure always", Admission.skip("orders failed")),
-        ("interrupted", "failure always", Admission.skip("orders was interrupted")),
-        ("cancelled", "always", Admission.skip("orders was cancelled")),
-        ("skipped", "always", Admission.skip("orders has no result")),
+        ("success", "success always", Admission.skip("orders succeeded", cause="parent-succeeded")),
+        ("failure", "failure always", Admission.skip("orders failed", cause="parent-not-ok")),
+        ("interrupted", "failure always", Admission.skip("orders was interrupted", cause="parent-not-ok")),
+        ("cancelled", "always", Admission.skip("orders was cancelled", cause="parent-not-ok")),
+        ("skipped", "always", Admission.skip("orders has no result", cause="parent-not-ok")),
         ("unknown", "always", Admission.skip("the result of orders is unknown", missed=True)),
     ],
 )
@@ -69,9 +69,9 @@ def test_each_status_under_each_condition(rule, when, status, starts, otherwise)
     [
         ("pending", "pending", Admission.wait("waits for orders, users")),
         ("success", "pending", Admission.wait("waits for users")),
-        ("pending", "failure", Admission.skip("users failed")),
-        ("failure", "skipped", Admission.skip("orders failed, users has no result")),
-        ("unknown", "failure", Admission.skip("users failed")),
+        ("pending", "failure", Admission.skip("users failed", cause="parent-not-ok")),
+        ("failure", "skipped", Admission.skip("orders failed, users has no result", cause="parent-not-ok")),
+        ("unknown", "failure", Admission.skip("users failed", cause="parent-not-ok")),
         ("success", "success", Admission.wait("pool database is full: a, b", pool="database", timeout=1800)),
     ],
 )
@@ -101,7 +101,7 @@ def test_which_occurrence_of_the_parent_counts(rule, job, at, asked):
 
 
 def test_a_disabled_parent_skips_without_an_alert_but_its_last_run_counts(rule):
-    assert rule.decide("orphan", view(off="unknown")) == Admission.skip("off is disabled")
+    assert rule.decide("orphan", view(off="unknown")) == Admission.skip("off is disabled", cause="parent-not-ok")
     assert rule.decide("orphan", view(off="success")) == START
 
 
@@ -114,7 +114,7 @@ def test_a_parent_without_an_earlier_occurrence_misses_the_child(rule):
     ("job", "answer"),
     [
         ("success", Admission.skip("orders was missed", missed=True)),
-        ("failure", Admission.skip("orders has no result")),
+        ("failure", Admission.skip("orders has no result", cause="parent-not-ok")),
         ("always", START),
     ],
 )

@@ -36,6 +36,8 @@ def skip(reason, detail=None):
         (skip("not-admitted", "a succeeded, b was skipped and 2 more"), "blocked"),
         (skip("not-admitted", "export succeeded"), "skipped"),
         (skip("not-admitted", "it is a holiday"), "skipped"),
+        (skip("not-admitted", "export broke") | {"skip_cause": "parent-not-ok"}, "blocked"),
+        (skip("not-admitted", "the probe failed") | {"skip_cause": "of-a-plugin"}, "skipped"),
         (skip("of-a-newer-release"), "skipped"),
     ],
 )

@@ -474,7 +474,7 @@ class AdmissionQueue:
                 reason = Reason.MISSED_BY_RULE if answer.missed else Reason.NOT_ADMITTED
                 if not answer.missed and (ancestor := self._find_idle_ancestor(request.job, view)):
                     return _explain(Verdict.SKIP, reason, explain_needless_child(ancestor))
-                return _explain(Verdict.SKIP, reason, answer.reason)
+                return _explain(Verdict.SKIP, reason, answer.reason, answer.cause)
             if answer.verdict is Verdict.DEFER and wait is None:
                 wait = replace(answer, reason=answer.reason[:MAX_REASON_LENGTH])
         return ADMITTED if wait is None else wait
@@ -573,8 +573,11 @@ def explain_overflow(detail: str) -> Decision:
     return _explain(Verdict.SKIP, Reason.TOO_MANY_WAITING, detail)
 
 
-def _explain(verdict: Verdict, reason: Reason, detail: str) -> Decision:
-    return Decision(verdict, reason, MappingProxyType({"detail": detail[:MAX_REASON_LENGTH]}))
+def _explain(verdict: Verdict, reason: Reason, detail: str, cause: str | None = None) -> Decision:
+    evidence = {"detail": detail[:MAX_REASON_LENGTH]}
+    if cause:
+        evidence["cause"] = cause[:MAX_REASON_LENGTH]
+    return Decision(verdict, reason, MappingProxyType(evidence))
 
 
 def _get_rank(waiter: Waiter) -> tuple[float, int, int]:
@@ -591,6 +594,8 @@ def _check_deadlines(waiter: Waiter, now: float) -> Decision | None:
 def _check_answer(answer: object, applied: AppliedRule) -> Admission:
     if not (isinstance(answer, Admission) and isinstance(answer.verdict, Verdict) and isinstance(answer.reason, str)):
         raise TypeError(f"decide returned {type(answer).__name__}: use Admission.start, .wait or .skip")
+    if not isinstance(answer.cause, str | None):
+        raise TypeError("the cause of a skip must be text")
     if answer.pool not in (None, applied.scope.pool):
         raise ValueError(f"the pool {answer.pool!r} is not the one in the rule's scope")
     if any(math.isnan(number) for number in (answer.timeout, answer.ask_at) if number is not None):

@@ -233,9 +233,9 @@ class GapTracker:
         self._backlog[job] = added
         return True
 
-    def skip(self, job: str, at: EpochSeconds, reason: str, detail: str = "") -> None:
+    def skip(self, job: str, at: EpochSeconds, reason: str, detail: str = "", cause: str = "") -> None:
         """Take an occurrence out of the backlog by logging a skip."""
-        self._skips[job, at] = Skip(job, at, reason, detail)
+        self._skips[job, at] = Skip(job, at, reason, detail, cause=cause)
 
     def is_skipping(self, job: str, at: EpochSeconds) -> bool:
         """Return True while the skip of an occurrence in the backlog is not logged."""

@@ -58,6 +58,7 @@ class Skip(Struct, frozen=True):
     reason: str
     detail: str = ""  # an admission rule's explanation, which is not stored in the log
     attempt: int = 0  # the number of a rerun that waited, which the log stores with the wait and not with the skip
+    cause: str = ""  # the rule's code for ``detail``, which the log does not store either
 
 
 class Head(Struct, frozen=True):

@@ -120,6 +120,7 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
         "failReason": record.fail_reason,
         "skipReason": record.skip_reason,
         "skipDetail": record.skip_detail,
+        "skipCause": record.skip_cause,
         "skippedUntil": record.skipped_until,
         "skippedCount": record.skipped_count,
         "handle": record.handle,
@@ -177,6 +178,7 @@ class _StoredRun(Struct, rename="camel"):
     started_by: str | None = None
     cancelled_by: str | None = None
     skip_detail: str | None = None
+    skip_cause: str | None = None
     param_values: dict[str, str] | None = None
     line_key: str | None = None
     silent: bool | None = None
@@ -225,6 +227,7 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
         skipped_count=run.skipped_count,
         cancelled_by=run.cancelled_by,
         skip_detail=run.skip_detail,
+        skip_cause=run.skip_cause,
         param_values=tuple(sorted(run.param_values.items())) if run.param_values else (),
         line_key=run.line_key,
         is_silent=bool(run.silent),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final
 
@@ -34,6 +34,7 @@ _ACCEPTED: Final = {
     When.FAILURE: {OccurrenceStatus.FAILURE, OccurrenceStatus.INTERRUPTED},
     When.ALWAYS: set(OccurrenceStatus),
 }
+_PARENT_NOT_OK: Final = "parent-not-ok"
 _ENDINGS: Final = {
     OccurrenceStatus.SUCCESS: "succeeded",
     OccurrenceStatus.FAILURE: "failed",
@@ -98,6 +99,7 @@ def _check_parents(needs: Needs, at: EpochSeconds, view: AdmissionView) -> Admis
     pending: list[str] = []
     ruled_out: list[str] = []
     missed: list[str] = []
+    cause = "parent-succeeded"  # The job follows a failure. Any parent without a success takes precedence.
     for parent in needs.parents:
         name = shorten(parent.job.name)
         due = at if needs.takes_times else view.find_occurrence(parent.job.name, at)
@@ -108,19 +110,18 @@ def _check_parents(needs: Needs, at: EpochSeconds, view: AdmissionView) -> Admis
             continue
         elif status in (OccurrenceStatus.UNKNOWN, OccurrenceStatus.SKIPPED) and not parent.job.options.enabled:
             ruled_out.append(f"{name} is disabled")
+            cause = _PARENT_NOT_OK
         elif status is OccurrenceStatus.UNKNOWN:
             missed.append(f"{name} has not been due yet" if due is None else f"the result of {name} is unknown")
         elif parent.when is When.SUCCESS and due is not None and view.is_missed(parent.job.name, due):
             missed.append(f"{name} was missed")
         else:
             ruled_out.append(f"{name} {_ENDINGS[status]}")
-    return _choose(ruled_out, missed, pending)
-
-
-def _choose(ruled_out: Sequence[str], missed: Sequence[str], pending: Sequence[str]) -> Admission | None:
+            if status is not OccurrenceStatus.SUCCESS:
+                cause = _PARENT_NOT_OK
     if ruled_out:
         # The parent has sent its own alert, or someone asked for its skip.
-        return Admission.skip(list_briefly(ruled_out))
+        return Admission.skip(list_briefly(ruled_out), cause=cause)
     if missed:
         return Admission.skip(list_briefly(missed), missed=True)
     return Admission.wait(f"waits for {list_briefly(pending)}") if pending else None
