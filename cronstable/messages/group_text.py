@@ -30,7 +30,7 @@ from cronstable.model.output import explain_missing_output, split_lines
 from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
 from cronstable.model.repairs import RepairEntry
 from cronstable.model.rows import is_edit_row
-from cronstable.model.runs import Outcome, RowKind, RunRecord
+from cronstable.model.runs import Outcome, RowKind, RunRecord, is_plain_exit
 from cronstable.model.state_words import State, name_record
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, AlertGroup, Report
 
@@ -318,7 +318,7 @@ def _format_brief_entry(entry: _Entry, detail: _Detail) -> str:
     reason = entry.cause.reason
     if key := name_key_to_change(entry.reports[0].record):
         reason += f" (`failsWhen.{key}`)"
-    if entry.error and re.fullmatch(r"exit \d+", reason):
+    if entry.error and is_plain_exit(entry.reports[0].record.fail_reason):
         reason = ""  # The error says more than the exit code.
     return "  " + ": ".join(part for part in (label, reason, entry.error) if part)
 

@@ -430,16 +430,36 @@ def explain_failure(reason: str) -> str:
     return re.sub(r"^launch failed: ", "could not start: ", reason)
 
 
+def _read_exit_code(reason: str | None) -> int | None:
+    """Return the exit code in a ``fail_reason`` that says nothing else."""
+    match = re.fullmatch(r"failsWhen=nonzeroReturn and retcode=(-?\d{1,10})", reason or "")
+    return None if match is None else int(match[1])
+
+
+def find_signal(reason: str | None) -> int | None:
+    """Return the signal that has ended a run, if its ``fail_reason`` says nothing else."""
+    code = _read_exit_code(reason)
+    if code is None:
+        return None
+    if code < 0:
+        return -code
+    # A shell exits with 128 plus the number of the signal that has ended its command.
+    return code - 128 if 128 < code < 160 else None
+
+
+def is_plain_exit(reason: str | None) -> bool:
+    """Return True if a ``fail_reason`` has only an exit code, which stands for no signal."""
+    return _read_exit_code(reason) is not None and find_signal(reason) is None
+
+
 def _explain_rule(rule: str) -> str:
-    match = re.fullmatch(r"failsWhen=nonzeroReturn and retcode=(-?)(\d{1,10})", rule)
-    if match is None:
+    code, signal = _read_exit_code(rule), find_signal(rule)
+    if code is None:
         return _RULE_TEXTS.get(rule, rule)
-    minus, code = match.groups()
-    if minus:
-        return _explain_signal(code)
-    if 128 < int(code) < 160:  # A shell exits with 128 plus the number of the signal that has ended its command.
-        return f"exit {code}, {_explain_signal(str(int(code) - 128))}"
-    return f"exit {code}"
+    if signal is None:
+        return f"exit {code}"
+    killed = _explain_signal(str(signal))
+    return killed if code < 0 else f"exit {code}, {killed}"
 
 
 def _explain_signal(number: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Iterator, Sequence
 from typing import Final, NotRequired, TypeAlias
 
@@ -9,7 +10,7 @@ from cronstable.cli.terminal import format_duration, format_time, is_terminal, p
 from cronstable.model.decision import Reason, because
 from cronstable.model.job import Json
 from cronstable.model.printable import format_span
-from cronstable.model.runs import explain_failure
+from cronstable.model.runs import explain_failure, find_signal
 from cronstable.model.state_words import State, name_json_row
 from cronstable_builtin.answers.jobs import JobJson, WaitingAttemptJson
 from cronstable_builtin.answers.runs import ActiveRunJson, RunJson, RunRowJson
@@ -48,8 +49,9 @@ def explain_skip(reason: str | None, detail: Json) -> str:
 
 def explain_end(run: AnyRun) -> str:
     """Return why a run failed. The kernel ends a process that exhausts the memory with SIGKILL."""
-    text = explain_failure(str(run.get("fail_reason") or ""))
-    if not text.endswith("(SIGKILL)"):
+    reason = str(run.get("fail_reason") or "")
+    text = explain_failure(reason)
+    if find_signal(reason) != signal.SIGKILL:
         return text
     peak = to_object(run.get("resources")).get("max_rss_bytes")
     text += ", perhaps out of memory"

@@ -135,19 +135,23 @@ def quote(value: object) -> str:
     return f"`{text}`" if len(text) <= _MAX_QUOTE_LENGTH else f"`{text[:_MAX_QUOTE_LENGTH]}...`"
 
 
+def _name_value(error: _SchemaFailure) -> str | None:
+    """Return words such as "`x`" or "a list" for the invalid value, or None if it may be secret."""
+    if isinstance(error.instance, dict):
+        return "a mapping"
+    if isinstance(error.instance, list):
+        return "a list"
+    if error.schema.get("writeOnly") or is_secret_path(error.path):
+        return None
+    if isinstance(error.instance, str) and ("@" in error.instance or contains_secret(error.instance)):
+        return None
+    return "empty" if error.instance == "" else quote(error.instance)
+
+
 def _describe_value(error: _SchemaFailure) -> str:
     """Return a suffix such as ", not `x`" that shows the invalid value, or "" if the value may be secret."""
-    if isinstance(error.instance, dict):
-        return ", not a mapping"
-    if isinstance(error.instance, list):
-        return ", not a list"
-    if error.schema.get("writeOnly") or is_secret_path(error.path):
-        return ""
-    if isinstance(error.instance, str) and ("@" in error.instance or contains_secret(error.instance)):
-        return ""
-    if error.instance == "":
-        return ", not empty"
-    return f", not {quote(error.instance)}"
+    name = _name_value(error)
+    return "" if name is None else f", not {name}"
 
 
 def _explain_type(error: _SchemaFailure) -> Iterator[Problem]:
@@ -181,7 +185,7 @@ def _suggest_list(error: _SchemaFailure, types: list[str]) -> str | None:
         return f"write a list of mappings, each with {', '.join(f'`{key}`' for key in keys)}"
     if isinstance(error.instance, dict) or items.get("type") == "object":
         return None
-    if not isinstance(error.instance, str) or _describe_value(error) != f", not `{error.instance}`":
+    if not isinstance(error.instance, str) or _name_value(error) != f"`{error.instance}`":
         return "put the items in square brackets, with commas between them"
     listed = error.instance if re.fullmatch(r"\w[\w./, -]*", error.instance) else json.dumps(error.instance)
     return f"write `{error.path[-1]}: [{listed}]`"
@@ -224,7 +228,7 @@ def _find_synonym(key: str, known: Mapping[str, Any]) -> str | None:
 def _explain_enum(error: _SchemaFailure) -> Iterator[Problem]:
     allowed = tuple(str(value) for value in error.limit)
     meant = find_close_match(error.instance, list(allowed)) if isinstance(error.instance, str) else None
-    shown = _describe_value(error).removeprefix(", not ") or "this"
+    shown = _name_value(error) or "this"
     yield Problem(
         error.path,
         f"{shown} is not one of the allowed values",
