@@ -127,6 +127,23 @@ def test_a_job_is_paused_with_a_note_and_resumed_by_keyboard_alone(node: Any, op
     assert node.get("jobs/a")["paused"] is None
 
 
+def test_a_job_is_muted_on_its_page_and_unmuted_from_the_selection(node: Any, open_page: Any) -> None:
+    page = open_page(f"{node.url}#/jobs/job/a")
+    page.locator("#drawer").get_by_role("button", name="Mute…").click()
+    page.get_by_label("For").select_option("4 hours")
+    page.get_by_label("Note").fill("<b>upgrade</b>")
+    page.get_by_role("dialog").get_by_role("button", name="Mute").click()
+    expect(page.locator("#drawer .pause")).to_contain_text(re.compile("Muted until .*: <b>upgrade</b>"))
+    job = node.get("jobs/a")
+    assert (job["paused"], job["muted"]["note"]) == (None, "<b>upgrade</b>")
+    page.keyboard.press("Escape")
+    expect(row(page, "a")).to_contain_text("muted")
+    row(page, "a").get_by_role("checkbox").check()
+    page.get_by_role("group", name="Selected jobs").get_by_role("button", name="Unmute").click()
+    expect(row(page, "a")).not_to_contain_text("muted")
+    assert "muted" not in node.get("jobs/a")
+
+
 def test_the_log_follows_the_next_scheduled_run(node: Any, open_page: Any) -> None:
     page = open_page(f"{node.url}#/jobs/job/ticker/log")
     expect(page.locator(".lines")).to_contain_text("tick")

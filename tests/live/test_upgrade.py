@@ -175,6 +175,8 @@ def roll(start, restart):
         (successor,) = (node for node in fleet.nodes if node is not leader)
         for build in (*plugin_builds, "new", "old", "old"):
             is_mixed = is_on(leader, "old") != is_on(successor, "old")
+            if is_mixed:
+                mute_beside_release(fleet)
             with carry(leader, successor) if is_mixed else nullcontext():
                 restart(fleet, leader, build)
             leader, successor = successor, leader
@@ -188,8 +190,19 @@ def roll(start, restart):
     return roll
 
 
-def fetch(node, path, method="GET"):
-    return httpx.request(method, f"http://127.0.0.1:{node.port}{path}", trust_env=False, timeout=30).raise_for_status()
+def mute_beside_release(fleet):
+    """Mute all jobs in a mixed cluster. ``tick`` must go on each second, on either build."""
+    older = [node for node in fleet.nodes if is_on(node, "old")]
+    upgraded = next(node for node in fleet.nodes if node not in older)
+    answer = fetch(upgraded, "/mute", "POST", {"all": True}).json()
+    names = ", ".join(node.name for node in older)
+    assert answer["message"] == f"not confirmed: messages are still sent by {names}, because mutes need version 2.10"
+    assert [fetch(node, "/jobs/tick").json()["paused"] for node in older] == [None] * len(older)
+
+
+def fetch(node, path, method="GET", body=None):
+    url = f"http://127.0.0.1:{node.port}{path}"
+    return httpx.request(method, url, json=body, trust_env=False, timeout=30).raise_for_status()
 
 
 def is_on(node, build):
@@ -251,6 +264,8 @@ def roll_gossip(start, restart, make_fleet, tmp_path, free_ports, slow_polls):
         for node, build in (*upgrade, (a, "old"), (b, "old"), (c, "old")):
             restart(fleet, node, build, gossip=True)
             assert fleet.wait_for_leader(30) is a
+            if (node, build) == upgrade[0]:
+                mute_beside_release(fleet)
         assert {build for build, _, _ in fleet.occurrences()} == {"old", "new", *plugin_builds}
         fleet.expect_no_traceback()
         return fleet

@@ -155,6 +155,22 @@ async def test_a_pause_of_all_jobs_stays_on_its_server_until_a_resume(paused, ma
             assert site.list_times(f"{host}.often") == ([0, 60, 180] if host == paused else [0, 60, 120, 180])
 
 
+@virtual
+async def test_a_mute_of_all_jobs_stays_on_its_server():
+    async with Site("ab").running() as site:
+        site.merged.update("ab")
+        await site.run_alone()
+        await site.type("a", "mute --all --for 1h")
+        for host in "ab":
+            await site.up[host].stop()
+            await site.migrate(host)
+        for host in "ab":
+            await site.boot(host)
+        snapshot = site.up["b"].snapshot()
+        assert sorted(snapshot.muted) == ["a.boot", "a.each", "a.often", "a.rare", "hello"]
+        assert not snapshot.paused
+
+
 @pytest.mark.parametrize("back_at", [200, 400], ids=["before the retry", "after its time"])
 @virtual
 async def test_a_waiting_retry_of_a_rare_job_runs_once_on_its_own_server(back_at):
