@@ -24,7 +24,7 @@ from cronstable.config.model import Config
 from cronstable.config.shares import load_in_time
 from cronstable.engine.runs.masking import SecretReader
 from cronstable.model.clock import Seconds
-from cronstable.model.config_faults import NOT_STARTED, shorten_errors
+from cronstable.model.config_faults import BEGINNINGS, ReloadCause, shorten_errors
 from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.contract.notifier import HealthChange
 from cronstable.plugin.descriptors import Section
@@ -75,7 +75,8 @@ def tell_of_refusal(path: str, errors: str, plugins: Plugins, log: logging.Logge
     if not any(choices):
         return
     hostname = socket.gethostname()
-    message = HealthChange("reload_failure", hostname, now, NOT_STARTED + shorten_errors(errors), hostname)
+    detail = BEGINNINGS[ReloadCause.NOT_STARTED] + shorten_errors(errors)
+    message = HealthChange("reload_failure", hostname, now, detail, hostname, cause=ReloadCause.NOT_STARTED)
     is_delivered = anyio.run(_send_to_first, choices, message, log)
     record.note_attempt(errors, now, is_delivered=is_delivered)
 

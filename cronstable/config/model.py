@@ -15,7 +15,6 @@ from cronstable.config.limits import MAX_FINDINGS
 from cronstable.config.problems import HostProblem, LookupProblem, MachineProblem, classify, note_skipped_check
 from cronstable.cron.exclusions import UNREAD_HORIZON, NamedCalendar
 from cronstable.model.clock import Seconds
-from cronstable.model.config_faults import PARTLY_USABLE
 from cronstable.model.finding import Finding, KeyPath, Problem, ProblemKind, Severity
 from cronstable.model.job import SECRET_SOURCES, Job, Json
 from cronstable.model.job_rules import NO_RULES, JobRules
@@ -152,8 +151,7 @@ class Config(Struct, frozen=True, dict=True):
     def explain_faults(self) -> str | None:
         """Say which parts of the configuration cannot be used, or return None."""
         lines = filter(None, (format_findings(self.faults), self.explain_unread_calendars()))
-        beginning = PARTLY_USABLE if self.is_partly_usable else ""
-        return (beginning + "\n".join(lines)) or None
+        return "\n".join(lines) or None
 
     def explain_unread_calendars(self) -> str | None:
         """Say which calendars hold their jobs back because a file has never answered, or return None."""

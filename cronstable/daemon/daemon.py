@@ -21,7 +21,6 @@ from cronstable.daemon.dependencies import Dependencies, Phase
 from cronstable.daemon.features import Features, SnapshotFields
 from cronstable.daemon.phases import Phases, Step
 from cronstable.model.clock import Seconds
-from cronstable.model.config_faults import PARTLY_USABLE
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
 from cronstable.model.printable import format_count
 from cronstable.plugin.contract.host import HostSnapshot
@@ -273,7 +272,10 @@ class Daemon:
 
     async def _reconcile_cluster(self, config: Config) -> None:
         await self._cluster.reconcile(config.cluster, self._prepare_release)
-        self._reloader.postpone(self._cluster.postponed or config.explain_faults())
+        if self._cluster.postponed:
+            self._reloader.postpone(self._cluster.postponed)
+        else:
+            self._reloader.report_faults(config)
 
     async def _prepare_release(self) -> None:
         """Stop claiming, and end the runs that must not outlive the lease."""
@@ -290,7 +292,7 @@ class Daemon:
         facts = [format_count(len(self._parts.gate.jobs), "job"), running]
         if self._cluster.elects:
             facts.append(self._describe_role())
-        if (self._reloader.health.error or "").startswith(PARTLY_USABLE):
+        if self._reloader.health.faults:
             facts.append("the configuration has errors")
         elif not self._reloader.health.ok:
             facts.append("the last reload failed")

@@ -14,6 +14,7 @@ from cronstable.config import Config, LoadResult, format_findings
 from cronstable.config.watch import FileSnapshot, take_snapshot
 from cronstable.daemon import reload_rules as rules
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.config_faults import BEGINNINGS, ReloadCause
 from cronstable.model.finding import Severity
 from cronstable.plugin.contract.host import ReloadHealth
 from cronstable.plugin.contract.system import Threads
@@ -58,7 +59,7 @@ class Reloader:
         self.health = ReloadHealth(ok=True, at=at, last_success=at)
         self._previous_success = at
         self._postponed: ReloadHealth | None = None
-        self.postpone(self._config.explain_faults())
+        self.report_faults(self._config)
         self._first.on_applied()
 
     @property
@@ -66,13 +67,23 @@ class Reloader:
         """True while the daemon lacks a part of the configuration that it has started with."""
         return self._config is self._first.config and bool(self._config.faults)
 
-    def postpone(self, why: str | None) -> None:
+    def report_faults(self, config: Config) -> None:
+        """Report the parts of ``config`` that cannot be used, or the last reload as complete if there are none."""
+        faults = config.explain_faults()
+        if config.is_partly_usable:
+            self.postpone(f"{BEGINNINGS[ReloadCause.PARTLY_USABLE]}{faults}", faults)
+        else:
+            self.postpone(faults)
+
+    def postpone(self, why: str | None, faults: str | None = None) -> None:
         """Report the last reload as only partly applied, or as complete if ``why`` is None.
 
-        A newer load failure takes precedence in ``health``.
+        A newer load failure takes precedence in ``health``. ``faults`` is as in ``ReloadHealth``.
         """
         if why is not None and (self.health.ok or self.health is self._postponed):
-            self._postponed = ReloadHealth(ok=False, at=self.health.at, last_success=self._previous_success, error=why)
+            self._postponed = ReloadHealth(
+                ok=False, at=self.health.at, last_success=self._previous_success, error=why, faults=faults
+            )
             self.health = self._postponed
         elif why is None and self.health is self._postponed:
             wall = self._clock.now().wall

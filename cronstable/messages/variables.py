@@ -10,7 +10,7 @@ from typing import Final
 
 from cronstable.messages.group_text import CHAT_LENGTH, MAIL_LENGTH, format_group, format_group_subject, list_jobs
 from cronstable.messages.report_text import describe_missed, format_message, format_short_message, format_subject
-from cronstable.model.config_faults import ALSO_IN_CRON, NOT_STARTED, PARTLY_USABLE
+from cronstable.model.config_faults import BEGINNINGS, ReloadCause
 from cronstable.model.decision import UNSTORED
 from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
@@ -70,15 +70,18 @@ _STOPPED_JOB_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
     ),
 }
 """The texts of an event with ``stops_jobs``."""
-_CONFIG_TEXTS: Final = {
-    NOT_STARTED: ("node {node} does not start", "Node {node} does not start, and runs no job:\n{detail}"),
-    PARTLY_USABLE: (
+_CONFIG_TEXTS: Final[Mapping[str, tuple[str, str]]] = {
+    ReloadCause.NOT_STARTED: ("node {node} does not start", "Node {node} does not start, and runs no job:\n{detail}"),
+    ReloadCause.PARTLY_USABLE: (
         "node {node} can use only a part of its configuration",
         "Node {node} can use only a part of its configuration. The other jobs run.\n{detail}",
     ),
-    ALSO_IN_CRON: ("jobs run twice on node {node}", "Both cron and the daemon start jobs of node {node}:\n{detail}"),
+    ReloadCause.ALSO_IN_CRON: (
+        "jobs run twice on node {node}",
+        "Both cron and the daemon start jobs of node {node}:\n{detail}",
+    ),
 }
-"""The texts of a ``reload_failure`` whose detail has such a beginning."""
+"""The texts of a ``reload_failure`` with such a cause."""
 
 
 def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENVIRONMENT) -> dict[str, Json]:
@@ -134,9 +137,9 @@ def _build_health_variables(change: HealthChange, environ: Mapping[str, str]) ->
     texts, detail = _HEALTH_TEXTS[change.event], change.detail
     if change.stops_jobs:
         texts = _STOPPED_JOB_TEXTS.get(change.event, texts)
-    for beginning, own_texts in _CONFIG_TEXTS.items():
-        if detail.startswith(beginning):
-            texts, detail = own_texts, detail.removeprefix(beginning)
+    if change.cause in _CONFIG_TEXTS:
+        texts = _CONFIG_TEXTS[change.cause]
+        detail = detail.removeprefix(BEGINNINGS[change.cause])  # The texts say that already.
     subject, text = (each.format(node=change.node, why=why, detail=detail) for each in texts)
     facts: dict[str, Json] = {"event": change.event, "subject": subject, "message": text}
     if change.event == "quorum_recovery":

@@ -1,17 +1,33 @@
-"""The texts about a configuration with errors. Their first words say what the errors have cost."""
+"""The causes of a ``reload_failure``, and the texts about a configuration with errors."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from enum import StrEnum
 from typing import Final
 
 from cronstable.model.printable import format_count
 
 RELOAD_EVENTS: Final = ("reload_failure", "reload_recovery")
-NOT_STARTED: Final = "the daemon does not start: "
-PARTLY_USABLE: Final = "only a part of the configuration can be used: "
-ALSO_IN_CRON: Final = "cron runs imported jobs too: "
 _MAX_LINES: Final = 10
 _MAX_LINE_LENGTH: Final = 300
+
+
+class ReloadCause(StrEnum):
+    """What the errors have cost, if that is not just a failed reload. It is the ``cause`` of a ``HealthChange``."""
+
+    NOT_STARTED = "not-started"
+    PARTLY_USABLE = "partly-usable"
+    ALSO_IN_CRON = "also-in-cron"
+
+
+BEGINNINGS: Final[Mapping[str, str]] = {
+    ReloadCause.NOT_STARTED: "the daemon does not start: ",
+    # The nodes and the commands of 2.9 look for these words.
+    ReloadCause.PARTLY_USABLE: "only a part of the configuration can be used: ",
+    ReloadCause.ALSO_IN_CRON: "cron runs imported jobs too: ",
+}
+"""The words before the errors, for a reader who sees only the text."""
 
 
 def shorten_errors(errors: str) -> str:

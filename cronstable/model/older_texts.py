@@ -63,6 +63,16 @@ def is_about_node(text: str, *, is_forbidden: bool) -> bool:
     return re.search(_ABOUT_NODE, text) is not None
 
 
+# -- reloads ----------------------------------------------------------------------------------------------------------
+
+_PARTLY_USABLE: Final = "only a part of the configuration can be used: "
+
+
+def read_faults(error: str) -> str | None:
+    """Return the faults in the error of a reload, if it says that the node uses the rest of its configuration."""
+    return error.removeprefix(_PARTLY_USABLE) if error.startswith(_PARTLY_USABLE) else None
+
+
 # -- rows -------------------------------------------------------------------------------------------------------------
 
 _PARENT_NOT_OK: Final = r" (failed|has no result|was (cancelled|interrupted|skipped)|is disabled)([,;]| and |$)"

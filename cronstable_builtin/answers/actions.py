@@ -7,6 +7,7 @@ from msgspec import Meta
 from cronstable_builtin.answers.audit import StandingName
 from cronstable_builtin.answers.common import OnlyTrue, TaggedJson, Time, one_of
 from cronstable_builtin.answers.jobs import JobsPauseJson, PauseStateJson
+from cronstable_builtin.answers.refusals import CodedJson
 from cronstable_builtin.answers.requests import RerunStepJson
 
 
@@ -40,7 +41,7 @@ class RerunTargetJson(TypedDict):
     node: NotRequired[str]
 
 
-class RerunsJson(RerunTargetJson):
+class RerunsJson(RerunTargetJson, CodedJson):
     dry_run: bool
     occurrences: list[RerunItemJson]
     spared: NotRequired[list[RerunItemJson]]
@@ -49,7 +50,7 @@ class RerunsJson(RerunTargetJson):
     warning: NotRequired[str]
 
 
-class RefusedRerunJson(RerunTargetJson):
+class RefusedRerunJson(RerunTargetJson, CodedJson):
     reason: str
     temporary: bool
 

@@ -71,6 +71,7 @@ class ReloadJson(TypedDict):
     at: Time | None
     last_success: Time | None
     error: str | None
+    faults: NotRequired[Annotated[str, Meta(description="The errors in the files, if the node uses the rest of them.")]]
 
 
 class ClusterSummaryJson(TypedDict):

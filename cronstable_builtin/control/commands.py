@@ -46,6 +46,7 @@ from cronstable.plugin.contract.commands import (
     UnmuteJobs,
 )
 from cronstable.plugin.contract.system import Ids
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.control.actions.log import ActionLog
 from cronstable_builtin.control.cancel_commands import CancelCommands
 from cronstable_builtin.control.drain_commands import DrainCommands
@@ -105,7 +106,7 @@ class CommandExecutor(RunObserver, CommandAdviser):
     async def _execute(self, command: Command, by: Actor) -> CommandOutcome:
         outcome: CommandOutcome
         if why := self._explain_wrong_node(command):
-            outcome = Refused(why)
+            outcome = Refused(why, code=Code.WRONG_NODE)
         elif isinstance(command, StartRun):
             outcome = await self._start(command, by)
         elif isinstance(command, RerunOccurrence | RerunJobs):
@@ -197,9 +198,9 @@ class CommandExecutor(RunObserver, CommandAdviser):
         if isinstance(params, Refused):
             return params
         if not job.options.enabled:
-            return Refused("the job is disabled")
+            return Refused("the job is disabled", code=Code.DISABLED)
         if self._loaded.stopping:
-            return Refused("the daemon is stopping")
+            return Refused("the daemon is stopping", code=Code.WRONG_NODE)
 
         def finish(refusal: Decision | None) -> None:
             self._permits.release(run_id)
@@ -244,9 +245,11 @@ def _accept_params(job: Job, command: StartRun) -> Params | Refused:
 
 def _describe_refusal(refusal: Decision) -> Refused:
     if refusal.reason is Reason.QUEUE_FULL:
-        return Refused("the job is running, and another run is already queued")
+        return Refused("the job is running, and another run is already queued", code=Code.QUEUE_FULL)
     if refusal.reason is Reason.CONCURRENCY_FORBID:
-        return Refused("the job is already running and its concurrencyPolicy is Forbid")
+        return Refused("the job is already running and its concurrencyPolicy is Forbid", code=Code.ALREADY_RUNNING)
     if holder := refusal.evidence.get("holder"):
-        return Refused(f"{holder} runs the job, and its concurrencyScope is cluster")
-    return Refused(f"not started: {because(refusal.reason.value)}")
+        text = f"{holder} runs the job, and its concurrencyScope is cluster"
+        return Refused(text, code=Code.SLOT_HELD, values={"node": str(holder)})
+    code = Code.WRONG_NODE if refusal.reason is Reason.STOPPING else Code.OTHER
+    return Refused(f"not started: {because(refusal.reason.value)}", code=code)

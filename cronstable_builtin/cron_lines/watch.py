@@ -16,7 +16,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.state.client import StateClient, Stored, Unavailable
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.config_faults import ALSO_IN_CRON
+from cronstable.model.config_faults import BEGINNINGS, ReloadCause
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job
 from cronstable.plugin.contract.notifier import HealthChange
@@ -81,9 +81,11 @@ class CrontabWatch:
         self._active_since = {key: self._active_since.get(key, now) for key in keys}
         if news := self._take_news(duplicates):
             self._log.warning("%s", describe_all(news, "; "))
-            detail = ALSO_IN_CRON + describe_all(news, "\n")
+            cause = ReloadCause.ALSO_IN_CRON
+            detail = BEGINNINGS[cause] + describe_all(news, "\n")
             node, hostname = self._loaded.node, self._loaded.hostname
-            self._reports.announce(HealthChange("reload_failure", node, self._clock.now().wall, detail, hostname))
+            now = self._clock.now().wall
+            self._reports.announce(HealthChange("reload_failure", node, now, detail, hostname, cause=cause))
 
     def _take_news(self, duplicates: Sequence[Duplicate]) -> list[Duplicate]:
         """Return the duplicates that need a message now, and note them as told."""

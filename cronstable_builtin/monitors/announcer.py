@@ -106,8 +106,8 @@ class ProblemAnnouncer:
                 self._send(end_event, self._notice.node, "", is_open=False)
             elif verdict.problem is not None and (verdict.has_new_cause or not self._notice.is_open):
                 node = _NO_MESSAGE if verdict.is_told else verdict.problem.node
-                self._send(problem_event, node, verdict.problem.detail, is_open=True)
-        self._statuses.share_notice(watch.topic, self._notice, verdict.symptom)
+                self._send(problem_event, node, verdict.problem.detail, is_open=True, cause=verdict.problem.cause)
+        self._statuses.share_notice(watch.topic, self._notice, verdict.symptom, verdict.cause)
 
     def _is_in_contact(self) -> bool:
         """Return False while this node may fail to hear of the others."""
@@ -115,11 +115,12 @@ class ProblemAnnouncer:
             return True
         return self._cluster.is_quorate and (self._statuses.is_reading or self._statuses.find_transport() is None)
 
-    def _send(self, event: HealthEvent, node: str, detail: str, *, is_open: bool) -> None:
+    def _send(self, event: HealthEvent, node: str, detail: str, *, is_open: bool, cause: str = "") -> None:
         wall = self._clock.now().wall
         self._notice = Notice(max(int(wall), self._notice.order + 1), is_open, node)
         if node != _NO_MESSAGE:
-            self._reports.announce(HealthChange(event, node, wall, detail, self._loaded.hostname, self._stops_jobs))
+            hostname = self._loaded.hostname
+            self._reports.announce(HealthChange(event, node, wall, detail, hostname, self._stops_jobs, cause))
 
     async def _merge_stored(self, topic: str) -> None:
         """Keep the later of this node's notice and the stored one, in both places. The next check confirms a write."""

@@ -8,7 +8,8 @@ from typing import Final
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.daemon.reload import Reloader
-from cronstable.model.config_faults import PARTLY_USABLE, shorten_errors
+from cronstable.model import older_texts
+from cronstable.model.config_faults import ReloadCause, shorten_errors
 from cronstable_builtin.cluster_view.rules.node_status import NodeStatus, shorten_error
 from cronstable_builtin.monitors.rules.problems import Causes, DeploymentFault, Problem, Verdict
 
@@ -26,20 +27,30 @@ class FailingReloads:
         self._own_causes = Causes()
 
     def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
-        own_errors = self._reloader.health.error or ""
+        health = self._reloader.health
+        own_errors = health.error or ""
+        own_cause = ReloadCause.PARTLY_USABLE if health.faults else ""
         own = shorten_error(own_errors)
         errors = {each.node: each.symptoms.get(self.topic, "") for each in others}
         errors[self._loaded.node] = shorten_errors(own_errors)
         failing = sorted(node for node, error in errors.items() if error)
         self._fault.record(now, failing, errors.keys() - failing, is_in_contact=is_in_contact)
         # An edit can move an error to another line, or to another position in a list.
-        self._own_causes.record(now, re.sub(r":\d+|\[\d+\]", "", own_errors.removeprefix(PARTLY_USABLE)).splitlines())
+        self._own_causes.record(now, re.sub(r":\d+|\[\d+\]", "", health.faults or own_errors).splitlines())
         config = self._loaded.config
         # Errors at a start cost runs from now on. In a cluster, they may only be a step of a deployment.
         is_urgent = self._reloader.has_faults_of_start and config.cluster is None and not config.min_problem_duration
         if not (failing and (is_urgent or self._fault.is_lasting(now, config.min_problem_duration))):
-            return Verdict(own, is_over=self._fault.is_over(now))
+            return Verdict(own, is_over=self._fault.is_over(now), cause=own_cause)
         first, *rest = failing
         also = f"; the reload also fails on {', '.join(rest)}" if rest else ""
         has_new_cause = self._own_causes.take_new(now, config.min_problem_duration)
-        return Verdict(own, Problem(first, errors[first] + also), has_new_cause=has_new_cause)
+        causes = {each.node: self._get_cause(each) for each in others} | {self._loaded.node: own_cause}
+        problem = Problem(first, errors[first] + also, causes[first])
+        return Verdict(own, problem, has_new_cause=has_new_cause, cause=own_cause)
+
+    def _get_cause(self, other: NodeStatus) -> str:
+        if self.topic in other.causes:
+            return other.causes[self.topic]
+        is_partly_usable = older_texts.read_faults(other.symptoms.get(self.topic, "")) is not None
+        return ReloadCause.PARTLY_USABLE if is_partly_usable else ""

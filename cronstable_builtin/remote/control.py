@@ -18,6 +18,7 @@ from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import ChangeJson, DrainedJson, PausedJson
 from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
 from cronstable_builtin.remote.overlap import Declined, can_ask
@@ -211,7 +212,7 @@ def send(
         try:
             return send_with(body | {"keepOthers": True})
         except ErrorResponse as error:
-            if "unknown key 'keepOthers'" not in error.message:
+            if not _lacks_key(error, "keepOthers"):
                 raise
             # A node before 2.9 cannot keep a pause. It has changed nothing yet.
     return send_with(body)
@@ -245,9 +246,14 @@ def _post(node: NodeClient, kind: type[_Answer], path: str, body: dict[str, Json
         return node.post(kind, path, body)
     except ErrorResponse as error:
         for key, option in (("tags", "--tag"), ("protect", "--protect")):
-            if f"unknown key {key!r}" in error.message:
+            if _lacks_key(error, key):
                 raise NodeError(f"{node.label}: {option} needs version 2.8, so nothing was changed") from None
         raise
+
+
+def _lacks_key(error: ErrorResponse, key: str) -> bool:
+    """Return True if the node has refused a request because it does not know this key of the body."""
+    return error.refusal.code == Code.UNKNOWN_KEY and error.refusal.values.get("key") == key
 
 
 def _warn(response: ChangeJson) -> None:

@@ -40,7 +40,7 @@ from cronstable_builtin.answers.job_state import (
 from cronstable_builtin.answers.jobs import JobJson, PauseStateJson
 from cronstable_builtin.answers.runs import RunJson
 from cronstable_builtin.answers.summary import SummaryJson
-from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
+from cronstable_builtin.remote.client import NodeClient, UnknownJobs, to_object, to_rows
 from cronstable_builtin.remote.error_hints import warn_of_typos
 from cronstable_builtin.remote.error_lines import fetch_error_lines
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option, tag_option
@@ -285,7 +285,7 @@ def _fetch_jobs(node: NodeClient, ran_on: str | None) -> list[JobJson]:
 def _select(entries: list[JobJson], selection: Selection) -> list[JobJson]:
     matches = selection.filter(entries)
     if selection.patterns and not matches:
-        raise click.ClickException(f"no job is called {' or '.join(map(repr, selection.patterns))}")
+        raise UnknownJobs(f"no job is called {' or '.join(map(repr, selection.patterns))}", selection.patterns)
     return matches
 
 

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, tzinfo
-from typing import Final
 
 import click
 
 from cronstable.cli.schedule_tools import read_clock
 from cronstable.cli.terminal import convert_times, sanitize, show_json
-from cronstable.model.config_faults import PARTLY_USABLE
 from cronstable.model.decision import Reason
 from cronstable.model.state_words import name_row
 from cronstable_builtin.answers.schedules import WhyJson
@@ -23,6 +20,7 @@ from cronstable_builtin.remote.error_hints import fetch_suggestion
 from cronstable_builtin.remote.history.audit import list_node_options
 from cronstable_builtin.remote.node_options import JOB, node_options
 from cronstable_builtin.remote.start_options import read_node_time
+from cronstable_builtin.remote.status_summary import read_faults
 from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
 from cronstable_builtin.remote.waiting import HistoryRow, explain_reason, explain_skip, format_retry
 from cronstable_builtin.remote.why_history import HISTORY, AnyDecision
@@ -48,9 +46,6 @@ from cronstable_builtin.remote.why_text import (
     judge_found,
 )
 from cronstable_builtin.remote.why_verdict import Verdict
-
-_LEFT_OUT: Final = re.compile(r"have left out some jobs(?: \((?P<names>.*)\))?;")
-"""Matches a node's refusal of an unknown job after a start with ``--keep-going``."""
 
 
 @click.command("why")
@@ -80,9 +75,10 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
     try:
         facts = fetch_facts(node, job, read_clock(context))
     except ErrorResponse as error:
-        if not (left_out := _LEFT_OUT.search(str(error.document.get("error")))):
+        left_out = error.refusal.values.get("left_out")
+        if not isinstance(left_out, list):
             raise
-        _print_lines(_explain_left_out(node, job, left_out["names"] or ""), UTC, err=as_json)
+        _print_lines(_explain_left_out(node, job, left_out), UTC, err=as_json)
         context.exit(1)
     if moment is not None and moment.day is not None:
         _warn_of_other_date(facts, moment)
@@ -135,15 +131,16 @@ def _format_not_due(facts: JobFacts, found: FoundRecords, moment: TimeArgument, 
         yield f"  around that time: {state}: {explain_skip(gap['reason'], get_explanation(gap))}"
 
 
-def _explain_left_out(node: NodeClient, job: str, names: str) -> Iterator[str]:
+def _explain_left_out(node: NodeClient, job: str, names: Collection[str]) -> Iterator[str]:
     """Yield the answer about a job that the node lacks while some files have errors. It may not know their jobs."""
-    if job in re.split(", | and ", names):
+    if job in names:
         yield f"{job} is not loaded, because its file has errors."
     else:
         yield f"{job} is not loaded. It may be in a file that has errors{fetch_suggestion(node, [job]) or '.'}"
     with suppress(NodeError):
-        errors = to_object(node.get(SummaryJson, "/summary").get("reload")).get("error") or ""
-        yield from (f"  {line.strip()}" for line in errors.removeprefix(PARTLY_USABLE).strip().splitlines())
+        reload = to_object(node.get(SummaryJson, "/summary").get("reload"))
+        errors = read_faults(reload) or reload.get("error") or ""
+        yield from (f"  {line.strip()}" for line in errors.strip().splitlines())
 
 
 def _warn_of_other_date(facts: JobFacts, moment: TimeArgument) -> None:

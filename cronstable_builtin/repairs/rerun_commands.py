@@ -65,7 +65,13 @@ class RerunCommands:
             return NoSuchJob(command.job)
         plan = await self._plan(command)
         if command.dry_run and plan.reruns:
-            return Done(reruns=plan.reruns, message=plan.refusal, repeats=plan.needs_force, spared=plan.spared)
+            return Done(
+                reruns=plan.reruns,
+                message=plan.refusal,
+                repeats=plan.needs_force,
+                spared=plan.spared,
+                refusal=_convert_refusal(plan),
+            )
         refused = _convert_refusal(plan) or await self._add(plan.reruns, command.node, by)
         return refused or Done(reruns=plan.reruns, spared=plan.spared)
 

@@ -23,6 +23,7 @@ from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import Plugins, load_plugins
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.web.server.app import Api
 from cronstable_builtin.web.server.auth import AccessControl
 from cronstable_builtin.web.server.tls_contexts import TlsContexts
@@ -235,3 +236,9 @@ def test_the_readme_quotes_the_example_backend() -> None:
 def test_the_text_stays_short(pages: list[Path], limit: int) -> None:
     words = sum(len(page.read_text(encoding="utf-8").split()) for page in pages)
     assert words < limit, "remove a second copy of a fact, or move details to docs/reference"
+
+
+def test_the_reference_lists_each_code_of_an_error() -> None:
+    section = read_page("reference/http-api.md").partition("### The codes of errors")[2].partition("\n## ")[0]
+    listed = [code for row in parse_table_rows(section) for code in re.findall(r"`([\w-]+)`", row[0])]
+    assert sorted(listed) == sorted(Code)

@@ -267,8 +267,8 @@ class Done:
     With ``keep_others``, ``kept`` has the pauses that last beyond the new pause or the resume.
 
     After a ``RerunOccurrence``, ``reruns`` lists the occurrences, the named one first. In a dry run, ``message`` says
-    why the command would be refused, and ``repeats`` is as in ``Refused``. ``spared`` lists the descendants that are
-    not repeated, because they were dismissed, or have or may have succeeded.
+    why the command would be refused, and ``repeats`` is as in ``Refused``. ``refusal`` is that outcome, with its code.
+    ``spared`` lists the descendants that are not repeated, because they were dismissed, or have or may have succeeded.
 
     After ``RerunJobs``, ``outcomes`` has one item for each of its occurrences: ``Refused`` if it is left out, or else
     as above. An item has no ``reruns`` if another item includes its occurrence.
@@ -292,6 +292,7 @@ class Done:
     outcomes: tuple[CommandOutcome, ...] = field(default=(), repr=False)
     replaced: tuple[Pause, ...] = field(default=(), repr=False, compare=False)
     kept: tuple[Pause, ...] = field(default=(), repr=False)
+    refusal: Refused | None = field(default=None, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,12 +32,16 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class ReloadHealth:
-    """The result of the latest configuration load. ``at`` and ``last_success`` are Unix times."""
+    """The result of the latest configuration load. ``at`` and ``last_success`` are Unix times.
+
+    ``faults``: the errors that ``--keep-going`` has passed over, if ``error`` is about those.
+    """
 
     ok: bool
     at: float
     last_success: float
     error: str | None = None
+    faults: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -103,6 +103,9 @@ class HealthChange:
     except that ``reload_failure`` and ``reload_recovery`` can also go to the reporters of jobs.
     So can a ``job_set_difference`` and its end if they have ``stops_jobs``: they are about jobs that do not run.
     The name of an end has the suffix ``_recovery``.
+
+    The ``cause`` of a ``reload_failure`` is ``not-started``, ``partly-usable`` or ``also-in-cron``. It is empty if the
+    node only keeps its old configuration.
     """
 
     event: HealthEvent
@@ -111,6 +114,7 @@ class HealthChange:
     detail: str = ""
     host: str = ""
     stops_jobs: bool = False
+    cause: str = ""
 
 
 Message: TypeAlias = Report | LeaderChange | QuorumLoss | HealthChange

@@ -97,6 +97,7 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     notice: Notice | None = None  # about ``DIFFERENT_JOBS``
     notices: dict[str, Notice] = {}  # about the other topics
     symptoms: dict[str, str] = {}  # by topic: what this node sees now of a problem
+    causes: dict[str, str] = {}  # by topic: the code of the symptom, if it has one
     alerts: tuple[SharedAlert, ...] = ()  # the open ones that other nodes cannot derive from the rows
     faults: dict[str, str] = {}  # by reason: the conditions of this node that the others show
     silences: Silences | None = None

@@ -92,6 +92,7 @@ class StatusExchange:
         self._duties: Duties | None = None
         self._notices: dict[str, Notice | None] = {}
         self._symptoms: dict[str, str] = {}
+        self._causes: dict[str, str] = {}
         self._silences: Silences | None = None
         self._known_peers: frozenset[str] = frozenset()
         self._pause_set = PauseSet()
@@ -202,10 +203,11 @@ class StatusExchange:
             self._duties = duties
             self.wake()
 
-    def share_notice(self, topic: str, notice: Notice | None, symptom: str) -> None:
+    def share_notice(self, topic: str, notice: Notice | None, symptom: str, cause: str = "") -> None:
         """Put a notice and a symptom into this node's status. It is published while any node has a problem."""
-        if (notice, symptom) != (self._notices.get(topic), self._symptoms.get(topic, "")):
-            self._notices[topic], self._symptoms[topic] = notice, symptom
+        before = self._notices.get(topic), self._symptoms.get(topic, ""), self._causes.get(topic, "")
+        if (notice, symptom, cause) != before:
+            self._notices[topic], self._symptoms[topic], self._causes[topic] = notice, symptom, cause
             self.wake()
 
     def share_silences(self, silences: Silences | None) -> None:
@@ -385,6 +387,7 @@ class StatusExchange:
             notice=jobs_notice,
             notices=notices,
             symptoms=symptoms,
+            causes={topic: each for topic, each in self._causes.items() if each},
             zone=zone,
         )
 

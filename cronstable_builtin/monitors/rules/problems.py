@@ -23,6 +23,7 @@ class Problem(Struct, frozen=True):
 
     node: str
     detail: str
+    cause: str = ""  # see ``HealthChange``
 
 
 class Verdict(Struct, frozen=True):
@@ -33,6 +34,7 @@ class Verdict(Struct, frozen=True):
     is_over: bool = False
     has_new_cause: bool = False  # if so, the problem gets another message although it has had one
     is_told: bool = False  # another watch's message covers the problem, so neither it nor its end gets one
+    cause: str = ""  # of the symptom, for the other nodes
 
 
 class DeploymentFault(Struct):

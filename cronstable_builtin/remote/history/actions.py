@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from datetime import UTC
-from http import HTTPStatus
 from typing import Final
 
 import click
@@ -20,6 +19,7 @@ from cronstable.cli.terminal import (
 )
 from cronstable.model.printable import format_names
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.error_hints import warn_of_typos
 from cronstable_builtin.remote.history.audit import INCOMPLETE
@@ -65,7 +65,7 @@ def actions_command(
     try:
         document = fetch_period(node, ActionsJson, "/actions", query)
     except ErrorResponse as error:
-        if error.status == HTTPStatus.NOT_FOUND and "/actions" in str(error):
+        if error.refusal.code == Code.NO_ROUTE:
             raise NodeError(f"{node.label} keeps no record of actions; that needs version 2.7") from None
         raise
     if as_json:

@@ -134,7 +134,7 @@ def rerun_one(node: NodeClient, job: str, options: RerunOptions) -> int:
         shown = format_plans([plan], "the rerun covers" if refusal else "would rerun", zone)
         _show_plan(plan, shown, options)
         if refusal:
-            raise NodeError(word_refusal(refusal, {}, zone=zone))
+            raise NodeError(word_refusal(refusal, plan, zone=zone))
         if not _confirm([plan], options):
             return OK
         body |= select_again(plan)

@@ -146,7 +146,7 @@ def format_batch(answer: RerunBatchJson, heading: str, zone: tzinfo | None) -> s
 
 def _format_refusal(row: RefusedRerunJson, zone: tzinfo | None) -> str:
     place = f" on {row['node']}" if row.get("node") else ""
-    return sanitize(f"not rerun: {row.get('job')}{place} ({word_refusal(str(row.get('reason')), {}, zone=zone)})")
+    return sanitize(f"not rerun: {row.get('job')}{place} ({word_refusal(str(row.get('reason')), row, zone=zone)})")
 
 
 def format_plans(plans: Sequence[RerunsJson], heading: str, zone: tzinfo | None) -> str:

@@ -6,11 +6,13 @@ from collections.abc import Iterable
 
 from cronstable.api import (
     HostSnapshot,
+    ReloadHealth,
 )
 from cronstable_builtin.answers.summary import (
     ClusterSummaryJson,
     JobCountsJson,
     NextFireJson,
+    ReloadJson,
     RunningCountsJson,
     SummaryJson,
 )
@@ -32,15 +34,22 @@ def summarize(snapshot: HostSnapshot, wall: float) -> SummaryJson:
         "generated_at": format_time(wall),
         "jobs": _count_jobs(snapshot),
         "next_fire": _describe_next_fire(snapshot, wall),
-        "reload": {
-            "ok": snapshot.reload.ok,
-            "at": format_time(snapshot.reload.at),
-            "last_success": format_time(snapshot.reload.last_success),
-            "error": snapshot.reload.error,
-        },
+        "reload": _describe_reload(snapshot.reload),
         "cluster": _summarize_cluster(snapshot),
         **describe_conditions(snapshot, **describe_peers(snapshot)),
     }
+
+
+def _describe_reload(health: ReloadHealth) -> ReloadJson:
+    reload: ReloadJson = {
+        "ok": health.ok,
+        "at": format_time(health.at),
+        "last_success": format_time(health.last_success),
+        "error": health.error,
+    }
+    if health.faults:
+        reload["faults"] = health.faults
+    return reload
 
 
 def _count_jobs(snapshot: HostSnapshot) -> JobCountsJson:

@@ -53,7 +53,7 @@ from cronstable_builtin.web.endpoints.start_request import (
     parse_reruns,
     parse_start,
 )
-from cronstable_builtin.web.server.context import ApiContext, make_error
+from cronstable_builtin.web.server.context import ApiContext, describe_code, make_error
 from cronstable_builtin.web.server.declining import decline_unless_ready, may_decline
 from cronstable_builtin.web.server.event_log import EventLog
 from cronstable_builtin.web.server.responses import ApiError, respond_json
@@ -192,7 +192,8 @@ async def rerun_batch(context: ApiContext, request: web.Request, batch: RerunJob
     left_out: list[RefusedRerunJson] = []
     for command, outcome in zip(batch.occurrences, done.outcomes, strict=True):
         if isinstance(outcome, Refused):
-            left_out.append({**_name_job(command), "reason": outcome.reason, "temporary": outcome.temporary})
+            facts = describe_code(outcome)
+            left_out.append({**_name_job(command), "reason": outcome.reason, "temporary": outcome.temporary, **facts})
         elif isinstance(outcome, Done) and outcome.reruns:
             reruns.append(_describe_plan(snapshot, command, outcome, dry_run=batch.dry_run))
     return RerunBatchJson(dry_run=batch.dry_run, reruns=reruns, left_out=left_out)
@@ -214,6 +215,8 @@ def _describe_plan(snapshot: HostSnapshot, command: RerunOccurrence, done: Done,
         plan["spared"] = [*map(_describe_rerun, done.spared)]
     if done.message:
         plan["refusal"] = done.message
+    if done.refusal is not None:
+        plan = {**plan, **describe_code(done.refusal)}
     if done.repeats:
         plan["repeats"] = True
     warnings = []

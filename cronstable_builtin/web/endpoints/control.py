@@ -13,6 +13,7 @@ from aiohttp import web
 
 from cronstable.api import Done, Drain, Json, MuteJobs, Pause, PauseJobs, Resume, ResumeJobs, Undrain, UnmuteJobs
 from cronstable_builtin.answers.actions import ChangeJson, DrainedJson, MutedJson, PausedJson
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.answers.requests import (
     MAX_NAME_LENGTH,
     MAX_NOTE_LENGTH,
@@ -29,7 +30,7 @@ from cronstable_builtin.web.documents.pauses import describe_effects
 from cronstable_builtin.web.endpoints.job_tags import find_tagged
 from cronstable_builtin.web.endpoints.pause_parts import run_in_parts
 from cronstable_builtin.web.server.context import ApiContext, get_count
-from cronstable_builtin.web.server.responses import fail, respond_json
+from cronstable_builtin.web.server.responses import fail, fail_field, respond_json
 from cronstable_builtin.web.server.routes import get, post
 
 DEFAULT_PAUSE_SECONDS: Final = 3600
@@ -183,14 +184,14 @@ def _parse_selection(body: Mapping[str, Json]) -> tuple[tuple[str, ...], tuple[s
 def _parse_names(body: Mapping[str, Json], key: str) -> tuple[str, ...]:
     value = body.get(key, [])
     if not isinstance(value, list) or not all(isinstance(name, str) for name in value):
-        fail(400, f"{key} must be a list of texts")
+        fail_field(key, "a list of texts")
     return tuple(map(str, value))
 
 
 def _parse_flag(body: Mapping[str, Json], key: str) -> bool:
     value = body.get(key, False)
     if not isinstance(value, bool):
-        fail(400, f"{key} must be true or false")
+        fail_field(key, "true or false")
     return value
 
 
@@ -198,7 +199,8 @@ def _parse_duration(value: Json) -> float:
     if value is None:
         return DEFAULT_PAUSE_SECONDS
     if isinstance(value, bool) or not isinstance(value, int | float) or not 1 <= value <= MAX_PAUSE_SECONDS:
-        fail(400, f"durationSeconds must be a number from 1 to {MAX_PAUSE_SECONDS}")
+        text = f"durationSeconds must be a number from 1 to {MAX_PAUSE_SECONDS}"
+        fail(400, text, Code.BAD_PAUSE_LENGTH, max_seconds=MAX_PAUSE_SECONDS)
     return value
 
 
@@ -211,7 +213,8 @@ def _parse_until(value: Json, now: float) -> float:
         fail(400, "until must be a time with its offset, such as 2026-01-01T00:00:00Z")
     until = moment.timestamp()
     if not 1 <= until - now <= MAX_PAUSE_SECONDS:
-        fail(400, f"until must be in the future, by at most {MAX_PAUSE_SECONDS} seconds")
+        text = f"until must be in the future, by at most {MAX_PAUSE_SECONDS} seconds"
+        fail(400, text, Code.BAD_PAUSE_END, max_seconds=MAX_PAUSE_SECONDS)
     return until
 
 
@@ -220,7 +223,7 @@ def _parse_text(body: Mapping[str, Json], key: str, max_length: int | None) -> s
     if value is None:
         return ""
     if not isinstance(value, str) or (max_length is not None and len(value) > max_length):
-        fail(400, f"{key} must be text" + (f" of at most {max_length} characters" if max_length else ""))
+        fail_field(key, f"text of at most {max_length} characters" if max_length else "text")
     return value
 
 
@@ -236,5 +239,6 @@ async def _read_body(request: web.Request, keys: Sequence[str]) -> dict[str, Jso
     if not isinstance(body, dict):
         fail(400, "the body must be a JSON object")
     if unknown := sorted(set(body) - {*keys, "reason"}):
-        fail(400, f"unknown key {unknown[0][:80]!r}; known: {', '.join(keys)}, reason")
+        key = unknown[0][:80]
+        fail(400, f"unknown key {key!r}; known: {', '.join(keys)}, reason", Code.UNKNOWN_KEY, key=key)
     return body

@@ -67,7 +67,7 @@ class SnapshotLimiter:
             scopes=self._scopes,
             paused=paused | limit.keep(whole.paused),
             calendars=self._limit_calendars(whole.calendars),
-            reload=replace(whole.reload, error=hide_error(whole.reload.error)),
+            reload=replace(whole.reload, error=hide_error(whole.reload.error), faults=None),
             output_faults={name: f"the {name} takes no output; {HIDDEN_ERROR}" for name in whole.output_faults},
             tally=Metrics(claims=whole.tally.claims, catch_ups=whole.tally.catch_ups),
             different_jobs=tuple(filter(None, map(self._limit_difference, whole.different_jobs))),

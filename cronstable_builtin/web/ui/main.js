@@ -13,6 +13,7 @@ import { capitalize, formatAge, formatClock, getLocalZone, isUtc, now, renderTim
 import { IncidentReader } from "./incidents/reader.js";
 import { IncidentsView } from "./incidents/view.js";
 import { Model } from "./model.js";
+import { readFaults } from "./older_texts.js";
 import { PlanningView } from "./planning.js";
 import { askToken, renderObstacle, showProxyUser } from "./sign-in.js";
 import { JobsView } from "./table.js";
@@ -180,9 +181,9 @@ function renderDenial({ version, contact: { reason, since } }) {
 }
 
 function renderReloadError(reload) {
-  const partly = "only a part of the configuration can be used: ";
-  if (reload.error?.startsWith(partly)) {
-    const errors = renderMessage(reload.error.slice(partly.length));
+  const faults = reload.faults ?? readFaults(reload.error);
+  if (faults) {
+    const errors = renderMessage(faults);
     return [h("b", {}, "Only a part of the configuration can be used."), " The other jobs run.", h("pre", {}, errors)];
   }
   return [

@@ -14,3 +14,8 @@ export function readRefusal(text) {
   // If force would override a refusal, its text ends in that advice.
   return { code: "other", values: { cause: text.replace(/; [^;]*$/, "") } };
 }
+
+/** Return the faults in the error of a reload, if it says that the node uses the rest of its configuration. */
+export function readFaults(error) {
+  return error?.match(/^only a part of the configuration can be used: (.*)/s)?.[1];
+}

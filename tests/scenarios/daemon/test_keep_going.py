@@ -9,6 +9,7 @@ from cronstable.api import Done, Pause, template_variables
 from cronstable.config import Config, load
 from cronstable.config.keep_going import TolerantLoader
 from cronstable.config.validation import accounts
+from cronstable.model.config_faults import BEGINNINGS, ReloadCause
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 from tests.terminal import type_in
 
@@ -278,3 +279,18 @@ async def test_a_reboot_job_of_the_cluster_waits_until_the_job_set_is_known(monk
         await node.reload(job)
         await fleet.wait_until(60)
         assert len(fleet.starts) == 1
+
+
+@virtual
+async def test_a_partly_usable_configuration_is_told_by_its_cause_and_not_by_its_words(monkeypatch):
+    monkeypatch.setitem(BEGINNINGS, ReloadCause.PARTLY_USABLE, "other words: ")
+    async with Site().running() as site:
+        site.write("backup.yaml", make_jobs("backup", "* * * * *"))
+        site.write("typo.yaml", TYPO)
+        node = await site.start()
+        await site.wait_until(60)
+        (event,) = site.take_events()
+        assert event["subject"] == "node a can use only a part of its configuration"
+        assert "other words" not in event["message"]
+        status = (await type_in(node, "status")).text
+        assert ("other words: " in status, "could not be reloaded" in status) == (True, False)
