@@ -15,7 +15,7 @@ from cronstable.model.cluster_facts import ClusterFacts, SeriesByJob
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import STUCK, Reason
 from cronstable.model.job import Job
-from cronstable.model.job_state import CLOSING, JobState, count_failed, covers, get_failed_time, is_tolerated
+from cronstable.model.job_state import CLOSING, JobState, count_failed, covers, get_failed_time, is_tolerated, settles
 from cronstable.model.repairs import RepairAdvisor, RepairEntry
 from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger, had_nothing_to_do
 
@@ -255,6 +255,8 @@ class HealthJudge:
 
     def _has_ended(self, job: Job, runs: JobRuns, row: RunRecord, failed_time: EpochSeconds) -> bool:
         """Return True if the rows show the end of an alert. This node's copy of the alert may lag behind them."""
+        if any(settles(each, row) for each in runs.deciding):
+            return True  # If an earlier failure is still open, the rows show that one.
         to_cover = failed_time or get_failed_time(row)
         for closing in (each for each in runs.deciding if each.kind in CLOSING):
             is_same_run = bool(row.key.run_id) and closing.key.run_id == row.key.run_id

@@ -30,6 +30,7 @@ class RerunStatusJson(TypedDict):
     detail: NotRequired[Annotated[str, Meta(description="What the occurrence waits for, or why it was skipped.")]]
     standing: NotRequired[StandingName]
     text: NotRequired[str]
+    cause: NotRequired[Annotated[str, Meta(description="The cause of the `standing`, as in the audit.")]]
 
 
 class RerunItemJson(RerunStatusJson):

@@ -100,7 +100,7 @@ def add_standing(rerun: Rerun, series: Series) -> Rerun:
     """Return the rerun with what the audit says, unless the last attempt's result has no row yet."""
     if (series.standing is Standing.DONE) != (rerun.status is OccurrenceStatus.SUCCESS):
         return rerun
-    return replace(rerun, standing=series.standing, text=series.text)
+    return replace(rerun, standing=series.standing, text=series.text, cause=series.cause)
 
 
 def mark_if_newer(planned: PlannedRerun, history: JobHistory, root: JobHistory) -> PlannedRerun:

@@ -51,11 +51,20 @@ from cronstable.engine.state.rules.records import decode_run, encode_run
 from cronstable.model.decision import ROLLED_BACK, Reason
 from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import Job
-from cronstable.model.job_state import CLOSING, count_failed, covers, judge_job, list_failed, select_deciding
+from cronstable.model.job_state import (
+    CLOSING,
+    count_failed,
+    covers,
+    judge_job,
+    list_failed,
+    may_settle,
+    select_deciding,
+    settles,
+)
 from cronstable.model.output import shorten_output
 from cronstable.model.policies import AlertPolicy
 from cronstable.model.results import LastRun
-from cronstable.model.runs import Outcome, RowKind, RunRecord, merge_rows
+from cronstable.model.runs import Outcome, RowKind, RunRecord, had_nothing_to_do, merge_rows
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.delivery_queue import DeliveryQueue
@@ -178,6 +187,12 @@ class AlertSender(RunObserver):
         self._pages.note_rows(job, rows)
 
     def on_recorded(self, record: RunRecord) -> None:
+        if not had_nothing_to_do(record):
+            self._alert_if_held(record)
+        elif (job := self._gate.jobs.get(record.key.job)) is not None:
+            self._review_settled(job, has_news=may_settle(record))
+
+    def _alert_if_held(self, record: RunRecord) -> None:
         """Alert when ``onlyIfLastSucceeded`` holds a job for a run that was not reported, such as a cancelled one."""
         is_skip = record.skip_reason == Reason.LAST_NOT_SUCCEEDED
         if not is_skip and record.kind is not RowKind.CANCELLED:
@@ -217,6 +232,42 @@ class AlertSender(RunObserver):
         self.on_report(report)
         self._reports.close_incidents(report, self._reports.pages.close(success))
 
+    def _review_settled(self, job: Job, *, has_news: bool) -> None:
+        """Take the failures that runs with nothing to do have settled out of the job's alert, and close its pages.
+
+        Without ``has_news``, no run has just settled one. Another daemon's run may have done so earlier.
+        """
+        known = self._incidents.known.get(self._name_incident(job))
+        is_failing = known is not None and known.is_failing
+        if (has_news or is_failing) and (policy := self._find_policy(job)) is not None:
+            self._submit(job, partial(self._drop_settled, job, policy))
+        if (has_news or job.name in self._reports.pages) and self._find_hold(job) is None:
+            self._pages.note_settled(job, self._list_known_rows(job))
+            self.keeper.hooks.close_if_settled(job)
+
+    async def _drop_settled(self, job: Job, policy: AlertPolicy, incident: Incident | None) -> Incident | None:
+        """End the streak if its last failure is settled. If earlier ones are still open, count only those."""
+        if incident is None or not incident.is_failing or (last := decode_run(job.name, incident.run)) is None:
+            return incident
+        known = self._list_known_rows(job)
+        if (run := next((row for row in known if settles(row, last)), None)) is None:
+            return incident
+        if self._find_hold(job) is not None:
+            # The job stays held, and no retry is left that could release it.
+            return add_failure(incident, incident.run, job.options, policy, self._now(), final=True)
+        stored = await self._read_to_success(job, last.finished_at)
+        rows = merge_rows(len(known) + len(stored), known, stored)
+        incident = replace(incident, failed_time=None)
+        if failed := list_failed(rows, with_missed=policy.on_missed, needs_time=self._needs_time(job)):
+            return recount(incident, failed, encode_run(failed[-1], self._loaded.node))
+        return await self._add_success(job, incident, run, policy)
+
+    def _list_known_rows(self, job: Job) -> Sequence[RunRecord]:
+        """Return the rows in memory that count for this node's incident, oldest first."""
+        runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
+        found = (*self._gate.list_rows(job), *runs.deciding)
+        return merge_rows(len(found), (row for row in found if self._is_own(job, row)))
+
     def _is_own(self, job: Job, row: RunRecord) -> bool:
         return not is_every_node(job) or row.node in (None, self._loaded.node)
 
@@ -232,7 +283,7 @@ class AlertSender(RunObserver):
     def _is_overtaken(self, job: Job, failure: RunRecord) -> bool:
         """Return True if a later row has closed a failure. The end of its retries can become known after that."""
         rows = () if is_every_node(job) else self._gate.list_rows(job)
-        closing = (row for row in rows if row.kind in CLOSING)
+        closing = (row for row in rows if row.kind in CLOSING or may_settle(row))
         later = [row for row in closing if failure.finished_at < row.finished_at <= self._now()]
         if self._advisers.undone.is_counted(job.name) and failure.key.scheduled_at is not None:
             later = [row for row in later if row.key.nominal_time == failure.key.scheduled_at]
@@ -373,6 +424,8 @@ class AlertSender(RunObserver):
     def note_runs_elsewhere(self, job: Job, last: LastRun | None) -> None:
         """End a job's incident if a node that does not share it has had a success since."""
         self._pages.note_last_run(job, last)
+        if last is not None and had_nothing_to_do(last.run) and not find_only_node(job):
+            self._review_settled(job, has_news=False)
         incident = None if find_only_node(job) else self._incidents.known.get(self._name_incident(job))
         if incident is None or last is None or not incident.is_failing:
             return

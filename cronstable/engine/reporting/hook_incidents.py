@@ -23,7 +23,7 @@ from cronstable.engine.reporting.rules.alerts import ALERT, Incident, Page, add_
 from cronstable.engine.state.rules.records import encode_run
 from cronstable.model.hooks import Alert
 from cronstable.model.job import Job, get_alert_policy
-from cronstable.model.job_state import CLOSING
+from cronstable.model.job_state import CLOSING, may_settle
 from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.host import Host, HostSnapshot
@@ -205,7 +205,7 @@ class HookIncidents:
         runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
         if runs.judge().failure is not None or self._advisers.undone.list_for_alert(job.name):
             return None
-        closing = (row for row in reversed((*runs.deciding, *runs.history)) if row.kind in CLOSING)
+        closing = (row for row in reversed((*runs.deciding, *runs.history)) if row.kind in CLOSING or may_settle(row))
         later = next((row for row in closing if row.finished_at > incident.sent_at), None)
         if later is None and all(page.hook == "onLate" for page in incident.pages):
             return self._make_row(job)  # A breach can end without a success, as when a long run is cancelled.

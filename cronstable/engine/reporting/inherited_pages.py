@@ -15,6 +15,7 @@ from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import Job
+from cronstable.model.job_state import judge_job, may_settle
 from cronstable.model.results import LastRun, update_last_run
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.host import Host
@@ -62,6 +63,12 @@ class InheritedPageCloser:
         if self._reports.has_pager(job):
             report = Report("onSuccess", job, dismissal, self._loaded.hostname)
             self._queue.submit(f"pages/{job.name}", partial(self._search, report))
+
+    def note_settled(self, job: Job, rows: Sequence[RunRecord]) -> None:
+        """Close the incident of a job whose failures have all been settled by runs with nothing to do."""
+        run = next(filter(may_settle, reversed(rows)), None)
+        if run is not None and judge_job(rows).failure is None:
+            self.note_dismissal(job, run)
 
     async def _search(self, report: Report) -> None:
         job = report.job

@@ -90,7 +90,7 @@ class Rerun:
     """An occurrence that a ``RerunOccurrence`` covers. ``attempt`` is the number of the attempt that repeats it.
 
     ``status`` is the occurrence's status before the command. ``detail`` says what it waits for, or why it was skipped.
-    ``standing`` and ``text`` are those of its ``Series``, or None if the history does not know the occurrence.
+    ``standing``, ``text`` and ``cause`` are those of its ``Series``, or None if the history lacks the occurrence.
     """
 
     job: str
@@ -100,6 +100,7 @@ class Rerun:
     detail: str | None = field(default=None, repr=False, compare=False)
     standing: Standing | None = field(default=None, repr=False, compare=False)
     text: str | None = field(default=None, repr=False, compare=False)
+    cause: str | None = field(default=None, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

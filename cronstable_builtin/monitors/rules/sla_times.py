@@ -12,7 +12,7 @@ from cronstable.engine.state.rules.versions import JobVersion
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import Reason
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import Outcome, RunRecord, is_skipped_start
 
 _EXCUSES = (Reason.PAUSED, Reason.DISMISSED)
 
@@ -80,7 +80,7 @@ def find_last_start(runs: JobRuns) -> float:
     if runs.lost is not None:
         times.append(runs.lost[1].started_at)
     for row in list_rows(runs):
-        if row.outcome is not Outcome.SKIPPED:
+        if not is_skipped_start(row):
             times.append(row.started_at or row.key.scheduled_at or 0)
         elif row.skip_reason in _EXCUSES:
             times.append(row.skipped_until or row.key.scheduled_at or 0)

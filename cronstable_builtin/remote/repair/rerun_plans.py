@@ -10,6 +10,7 @@ import click
 
 from cronstable.cli.terminal import format_time, sanitize
 from cronstable.model.clock import Seconds
+from cronstable.model.decision import Reason
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State
@@ -50,7 +51,8 @@ def list_undone(rows: Sequence[RerunRowJson]) -> list[RerunRowJson]:
     """Return the occurrences that have not succeeded. A descendant that the audit counts as left out needs nothing."""
     requested, descendants = rows[:1], rows[1:]
     needed = [row for row in descendants if row.get("standing") != "left_out"]
-    return [row for row in (*requested, *needed) if row.get("status") != "success"]
+    with_work = (row for row in (*requested, *needed) if row.get("cause") != Reason.NOTHING_TO_DO)
+    return [row for row in with_work if row.get("status") != "success"]
 
 
 def post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool = False) -> RerunBatchJson:

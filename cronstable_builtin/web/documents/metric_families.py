@@ -66,7 +66,9 @@ NEXT_RUN: Final = _gauge("job_next_run_timestamp_seconds", "The next scheduled t
 LAST_RUN: Final = _gauge("job_last_run_timestamp_seconds", "When the last run ended.", "job_name")
 LAST_DURATION: Final = _gauge("job_last_run_duration_seconds", "How long the last run took.", "job_name")
 LAST_EXIT: Final = _gauge("job_last_run_exit_code", "The exit code of the last run.", "job_name")
-LAST_OK: Final = _gauge("job_last_run_success", "1 when the last run succeeded.", "job_name")
+LAST_OK: Final = _gauge(
+    "job_last_run_success", "1 when the last run succeeded, or had nothing to do and no failure is open.", "job_name"
+)
 LATE: Final = _gauge("job_late", "1 while a limit of the job's SLA is exceeded.", "job_name", "check")
 BREACHES: Final = _counter("job_sla_breaches", "Breaches of the job's SLA limits.", "job_name", "check")
 CPU: Final = _counter("job_cpu_seconds", "CPU time of sampled runs.", "job_name", "mode")

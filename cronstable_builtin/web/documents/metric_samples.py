@@ -18,6 +18,7 @@ from cronstable.api import (
     Outcome,
     PeerStatus,
     Reason,
+    RowKind,
     RunRecord,
 )
 from cronstable_builtin.web.documents import metric_families as f
@@ -75,6 +76,7 @@ class SampleInputs(Struct, frozen=True):
     muted: bool
     due: int | None
     last: RunRecord | None
+    is_failing: bool
     late: tuple[Lateness, ...]
     bounds: tuple[float, ...]
     slow: bool
@@ -96,6 +98,7 @@ def collect_job_facts(
             muted=name in snapshot.muted,
             due=snapshot.next_fires.get(name),
             last=None if last is None else last.run,
+            is_failing=last is not None and last.failing,
             late=snapshot.late.get(name, ()),
             bounds=snapshot.tally.bounds,
             slow=name in slow,
@@ -166,7 +169,10 @@ def _collect_last_run(facts: SampleInputs) -> Iterator[Sample]:
         yield f.LAST_DURATION, name, last.duration
     if last.exit_code is not None:
         yield f.LAST_EXIT, name, last.exit_code
-    yield f.LAST_OK, name, last.outcome is Outcome.SUCCESS
+    if last.kind is RowKind.NOTHING_TO_DO:  # Such a run must neither begin nor end an alert on this gauge.
+        yield f.LAST_OK, name, not facts.is_failing
+    else:
+        yield f.LAST_OK, name, last.outcome is Outcome.SUCCESS
     if last.resources is not None:
         yield f.LAST_CPU, name, last.resources.cpu
         yield f.LAST_RSS, name, last.resources.max_rss

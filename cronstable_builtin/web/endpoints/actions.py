@@ -238,6 +238,8 @@ def _describe_rerun(rerun: Rerun) -> RerunItemJson:
         item["standing"] = str(rerun.standing)
     if rerun.text:
         item["text"] = rerun.text
+    if rerun.cause:
+        item["cause"] = rerun.cause
     return item
 
 

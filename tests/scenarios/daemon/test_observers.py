@@ -86,6 +86,22 @@ def test_each_run_sends_a_datagram_at_its_start_and_at_its_end() -> None:
 
 
 @virtual
+async def test_a_run_with_nothing_to_do_is_a_success_for_statsd() -> None:
+    with udp_server() as server:
+        statsd = {"prefix": "p", "host": "127.0.0.1", "port": server.getsockname()[1]}
+        fleet = Fleet({"name": "a", "command": "true", "schedule": "0 8 * * *", "statsd": statsd, "skipExitCodes": [1]})
+        fleet.failing.add("a")
+        async with fleet.running():
+            node = await fleet.start()
+            await fleet.wait_until(5)
+            assert [row.outcome for row in node.get_rows("a")] == [Outcome.SKIPPED]
+        assert [server.recv(1000), server.recv(1000)] == [
+            b"p.start:1|g\n",
+            b"p.stop:1|g\np.success:1|g\np.duration:0|ms\n",
+        ]
+
+
+@virtual
 async def test_a_daemon_sends_the_last_datagram_before_it_exits() -> None:
     with udp_server() as server:
         statsd = {"prefix": "p", "host": "127.0.0.1", "port": server.getsockname()[1]}

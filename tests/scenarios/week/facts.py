@@ -7,7 +7,7 @@ after each full minute.
 
 import anyio
 
-from cronstable.api import Done, Drain, MuteJobs, Pause, StartRun, template_variables
+from cronstable.api import Done, Drain, MuteJobs, Pause, RerunOccurrence, StartRun, template_variables
 from tests.daemons import DUE, REPORT
 from tests.scenarios.paging_site import PAGER
 from tests.scenarios.week.story import AFTER, END, EVENT, Fact, at
@@ -240,6 +240,15 @@ async def held(job):
     job.plan(FAILS)
     await job.wait_until(AFTER + 10)
     return classify(job.starts, kept=[0], lost=[0, AFTER])
+
+
+@fact("a failure that a rerun settles", schedule=at(0), skipExitCodes=[99], alert=REPORT)
+async def settled(job):
+    job.plan(FAILS, {"exit_code": 99})
+    await job.wait_until(AFTER)
+    assert isinstance(await job.node.do(RerunOccurrence(job.name, DUE, force=True)), Done)
+    await job.wait_until(AFTER + 90)
+    return classify(job.messages, kept=["failing", "recovered"], lost=["failing"])
 
 
 @fact("an idempotency key", schedule="@manual")

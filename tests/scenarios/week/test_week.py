@@ -42,6 +42,7 @@ a waiting child                | kept     kept    kept   kept      kept    kept
 a pool's maxWaitSeconds        | -        kept    kept   kept      lost    -
 a pause                        | kept     kept    kept   kept      kept    kept
 a hold                         | kept     kept    kept   kept      kept    kept
+a failure that a rerun settles | kept     kept    kept   kept      kept    kept
 an idempotency key             | kept     kept    kept   kept      lost    kept
 that @reboot has run           | kept     kept    kept   kept      kept    kept
 every                          | kept     kept    kept   kept      kept    kept

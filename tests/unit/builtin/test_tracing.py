@@ -74,6 +74,15 @@ def test_a_failure_is_an_error_with_its_reason() -> None:
     assert (status.status_code, status.description) == (StatusCode.ERROR, "retcode=3")
 
 
+def test_a_run_with_nothing_to_do_is_no_error() -> None:
+    maker, exporter = spans()
+    begin(maker)
+    maker.on_ended(JOB, KEY, RunRecord(KEY, Outcome.SKIPPED, 99, 0.0, 1.0, 1.0, skip_reason="nothing-to-do"))
+    span = only(exporter)
+    assert span.status.status_code is StatusCode.UNSET
+    assert (span.attributes["cronstable.outcome"], span.attributes["process.exit.code"]) == ("skipped", 99)
+
+
 def test_the_daemon_s_own_traceparent_is_the_parent_of_every_run() -> None:
     maker, exporter = spans({"TRACEPARENT": PARENT})
     variables = begin(maker)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Container, Sequence
 from msgspec import Struct
 
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
-from cronstable.model.job_state import add_failed_time, covers, get_failed_time, judge_job
+from cronstable.model.job_state import add_failed_time, covers, get_failed_time, judge_job, may_settle
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Outcome, RunRecord
 
@@ -50,9 +50,12 @@ class OpenPages:
         page.is_own |= is_own
 
     def close(self, success: RunRecord) -> tuple[JobEvent, ...]:
-        """Note a success on this daemon, or a dismissal. Return the hooks whose incidents it ends."""
+        """Return the hooks whose incidents a row ends.
+
+        The row is a success on this daemon, a dismissal, or the run that has settled the job's last open failure.
+        """
         page = self._pages.get(success.key.job)
-        if page is None or not covers(success, page.failed_time):
+        if page is None or not (covers(success, page.failed_time) or may_settle(success)):
             return ()
         return self._pages.pop(success.key.job).events
 
