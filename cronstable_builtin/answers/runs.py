@@ -61,7 +61,9 @@ class RunResultJson(FailTextJson, MissedJson, ManualStartJson):
     ]
     skip_cause: NotRequired[
         Annotated[
-            str, one_of("parent-not-ok", "parent-succeeded"), Meta(description="The rule's code for `skip_detail`.")
+            str,
+            one_of("parent-not-ok", "parent-succeeded", "nothing-to-do"),
+            Meta(description="The rule's code for `skip_detail`."),
         ]
     ]
     handle: NotRequired[str]

@@ -25,7 +25,10 @@ class Observer:
         """Handle the start of a run's process."""
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
-        """Handle the result of a run. ``job`` is the definition that ran, even if a reload has replaced it."""
+        """Handle the result of a run. ``job`` is the definition that ran, even if a reload has replaced it.
+
+        The outcome is ``SKIPPED`` if the run has exited with one of the job's ``skipExitCodes``.
+        """
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         """Handle the last event of every run, even one that never started. ``record`` is None if it has no row here."""

@@ -57,7 +57,7 @@ class StartRequest:
 
 @dataclass(frozen=True, slots=True)
 class RunEnd:
-    """How a run ended. The job's ``failsWhen`` judges ``exit_code``.
+    """How a run ended. The job's ``failsWhen`` and ``skipExitCodes`` judge ``exit_code``.
 
     ``failure`` says in plain words what went wrong, and always fails the run. It must contain no secret.
     ``retry_after`` is the least delay before a retry, as the engine asked for it. ``maximumDelay`` limits it.

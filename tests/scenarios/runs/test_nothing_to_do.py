@@ -127,7 +127,8 @@ async def test_a_later_child_is_skipped_after_a_restart(setup):
         await site.restart(await site.wait_for_leader())
         await site.wait_until(150)
         (row,) = await site.running_nodes[0].read_rows("bill")
-        assert (row.skip_detail, len(site.starts), site.messages) == ("load had nothing to do", 1, [])
+        assert (row.skip_detail, row.skip_cause) == ("load had nothing to do", "nothing-to-do")
+        assert (len(site.starts), site.messages) == (1, [])
 
 
 @virtual

@@ -473,7 +473,7 @@ class AdmissionQueue:
             if answer.verdict is Verdict.SKIP:
                 reason = Reason.MISSED_BY_RULE if answer.missed else Reason.NOT_ADMITTED
                 if not answer.missed and (ancestor := self._find_idle_ancestor(request.job, view)):
-                    return _explain(Verdict.SKIP, reason, explain_needless_child(ancestor))
+                    return _explain(Verdict.SKIP, reason, explain_needless_child(ancestor), Reason.NOTHING_TO_DO.value)
                 return _explain(Verdict.SKIP, reason, answer.reason, answer.cause)
             if answer.verdict is Verdict.DEFER and wait is None:
                 wait = replace(answer, reason=answer.reason[:MAX_REASON_LENGTH])
