@@ -27,7 +27,7 @@ from cronstable.model.account import JobHistory, Series
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import Verdict
+from cronstable.model.decision import Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.policies import read_retry_policy
 from cronstable.model.repairs import format_local
@@ -274,8 +274,8 @@ class RerunPlanner:
         """Return the plan, with a refusal if the occurrences may not be repeated in their present state."""
         reruns, spared = tuple(each.rerun for each in planned), tuple(each.rerun for each in left)
         if self._has_free_retry(reruns[0]) or (refusal := explain_refusal(planned, force=force)) is None:
-            if wrong_node := self._check_gate(planned[0].job):
-                return RerunPlan(reruns, wrong_node, spared=spared, code=Code.WRONG_NODE)
+            if closed := self._check_gate(planned[0].job):
+                return RerunPlan(reruns, spared=spared).refuse(closed)
             config = self._loaded.config
             blocked = None if force else explain_blocked(planned[0], config.rules, config.jobs)
             return RerunPlan(reruns, blocked, spared=spared)
@@ -305,9 +305,13 @@ class RerunPlanner:
         work = name_occurrence(rerun.job, rerun.scheduled_at)
         return self._retries.find_waiting(work) == rerun.attempt and not self._repairs.is_running(work)
 
-    def _check_gate(self, job: Job) -> str | None:
+    def _check_gate(self, job: Job) -> Refusal | None:
         decision = self._gate.check_ownership(job)
-        return None if decision.verdict is Verdict.RUN else f"nothing is rerun, because {decision.reason.clause}"
+        if decision.verdict is Verdict.RUN:
+            return None
+        is_about_job = decision.reason in (Reason.PAUSED, Reason.DISABLED)
+        code = Code.OTHER if is_about_job else Code.WRONG_NODE
+        return Refusal(f"nothing is rerun, because {decision.reason.clause}", code)
 
     async def _has_succeeded_since(self, named: Rerun) -> bool:
         """Return True if a manual run has done the work since the plan was made."""

@@ -6,6 +6,7 @@ from cronstable.api import OccurrenceStatus as Status
 from cronstable.api import Outcome, Reason, Rerun, RunKey, RunRecord, Series, Standing
 from cronstable.model.admission import AppliedRule, RuleScope
 from cronstable.model.job_rules import JobRules
+from cronstable_builtin.remote.refusals import word_refusal
 from cronstable_builtin.repairs.batches import combine, merge
 from cronstable_builtin.repairs.planned_reruns import (
     PlannedRerun,
@@ -158,3 +159,20 @@ def test_several_plans_repeat_each_occurrence_once_and_leave_out_the_doubtful(pl
     groups, omitted = combine(found)
     assert ["".join(each.job for each in merge([found[n] for n in group])) for group in groups] == requests.split()
     assert "".join(found[number].reruns[0].job for number in sorted(omitted)) == left_out
+
+
+@pytest.mark.parametrize(
+    ("states", "code"),
+    [
+        ("done done failed", "child-not-done"),
+        ("dismissed", "dismissed"),
+        ("interrupted", "may-have-succeeded"),
+        ("missed", "may-have-succeeded"),
+        ("unconfirmed", "retry-may-have-succeeded"),
+        ("unknown", "no-result"),
+    ],
+)
+def test_a_command_can_word_a_refusal_from_its_code_and_values_alone(states, code):
+    refusal = explain_refusal(make_chain(states), force=False)
+    worded = word_refusal("", refusal.to_fields())
+    assert (refusal.code, worded.startswith("a for "), "use --force" in worded) == (code, True, True)
