@@ -145,7 +145,7 @@ class OptionsBuilder(Struct):
             fields["cluster_policy"] = ClusterPolicy(str(merged["clusterPolicy"]))
         fails_when = merged.get("failsWhen")
         if isinstance(fails_when, dict):
-            fields["fails_when"] = _read_fails_when(fails_when)
+            fields["fails_when"] = _read_fails_when(fails_when, self.plugins.overridden)
         environment = merged.get("environment")
         entries = []
         if isinstance(environment, list):
@@ -292,9 +292,10 @@ def _guess_user(options: JobOptions) -> str | int | None:
     return directory[1:].partition("/")[0] or None
 
 
-def _read_fails_when(section: Mapping[str, Any]) -> FailsWhen:
+def _read_fails_when(section: Mapping[str, Any], overridden: frozenset[str]) -> FailsWhen:
     flags = {name: bool(section[key]) for key, name in FAILS_WHEN_FIELDS.items() if key in section}
-    return FailsWhen(**flags, output_contains=tuple(section.get("outputContains") or ()))
+    texts = None if "jobs[].failsWhen.outputContains" in overridden else section.get("outputContains")
+    return FailsWhen(**flags, output_contains=tuple(texts or ()))
 
 
 def _check_after_failures(options: JobOptions) -> Iterator[Problem]:

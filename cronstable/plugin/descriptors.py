@@ -133,7 +133,7 @@ class RunnerBackend:
     ``verbatim``: the keys, at any depth of the section, in whose values ``${VAR}`` is not expanded, such as scripts.
     ``check(settings, options)`` yields the problems of other job keys with this section. Paths start at the job.
     ``ignored_keys``: the job keys that have no effect, as dotted paths, each with a remedy. Validation warns of those
-    that a job sets itself.
+    that a job sets itself. A runner without exit codes lists ``successExitCodes``. ``skipExitCodes`` is then refused.
     """
 
     name: str

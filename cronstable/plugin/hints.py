@@ -83,6 +83,7 @@ OVERRIDABLE_KEYS: Final = frozenset(
         "notify.minNodes",
         "state.catchUpWindow",
         "jobs[].alert.groupInterval",
+        "jobs[].failsWhen.outputContains",
         "jobs[].http",
         *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable),
     }

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from cronstable.api import ConfigFragment, hookimpl
+from cronstable.api import ConfigFragment, FailsWhen, hookimpl
 from cronstable.model.definition import definitions
 from cronstable.model.finding import Severity
 from cronstable.plugin import manager
@@ -93,16 +93,29 @@ def test_empty_lists_keep_the_id_and_the_definition_of_a_job(load):
     assert [each.keys for _, each in definitions(plain.jobs)] == [each.keys for _, each in definitions(empty.jobs)]
 
 
-@pytest.mark.parametrize("work", [None, HTTP])
-def test_a_plugin_that_owns_the_name_of_the_skip_codes_keeps_it(load_files, monkeypatch, work):
+@pytest.fixture
+def load_with_owner(load_files, monkeypatch):
+    """A loader beside an older plugin that owns both keys."""
+
     class Old:
         @hookimpl
         def cronstable_config_fragments(self):
-            yield ConfigFragment(id="urn:old", schemas={"jobs[].skipExitCodes": {"examples": ["x"]}})
+            yield ConfigFragment(id="urn:old", schemas={path: {"examples": ["x"]} for path in paths})
 
+    paths = "jobs[].skipExitCodes", "jobs[].failsWhen.outputContains"
     info = manager.PluginInfo("old", "old", "1", "old", builtin=False)
     discover = manager.discover
     monkeypatch.setattr(manager, "discover", lambda *args: [*discover(*args), DiscoveredPlugin(info, namespace=Old())])
-    loaded = type(load_files)(load_files.directory, manager.load_plugins({}))(write(work=work, skipExitCodes=[0]))
+    return type(load_files)(load_files.directory, manager.load_plugins({}))
+
+
+def test_a_plugin_that_owns_the_name_of_the_texts_keeps_it(load_with_owner):
+    loaded = load_with_owner(write(failsWhen={"outputContains": "ERROR", "always": True}))
+    assert (loaded.findings, loaded.config.jobs[0].options.fails_when) == ((), FailsWhen(always=True))
+
+
+@pytest.mark.parametrize("work", [None, HTTP])
+def test_a_plugin_that_owns_the_name_of_the_skip_codes_keeps_it(load_with_owner, work):
+    loaded = load_with_owner(write(work=work, skipExitCodes=[0]))
     options = loaded.config.jobs[0].options
     assert (loaded.findings, options.skip_exit_codes, options.raw["skipExitCodes"]) == ((), frozenset(), [0])
