@@ -219,11 +219,15 @@ class AlertSender(RunObserver):
         self._submit(job, change)
 
     def on_corrected(self, record: RunRecord) -> None:
-        """End the incident of a run that has succeeded after all, unless another failure is open."""
-        if (job := self._gate.jobs.get(record.key.job)) is None or record.outcome is not Outcome.SUCCESS:
+        """End the incident of a run that has succeeded or had nothing to do after all, unless another row is open."""
+        job = self._gate.jobs.get(record.key.job)
+        if job is None or not self._is_own(job, record):
             return
-        rows = [row for row in self._gate.list_rows(job) if self._is_own(job, row)]
-        if self._is_own(job, record) and judge_job(rows).failure is None:
+        state = judge_job([row for row in self._gate.list_rows(job) if self._is_own(job, row)])
+        has_ended = record.outcome is Outcome.SUCCESS and state.failure is None
+        if had_nothing_to_do(record):
+            has_ended = state.incident is None  # Unlike a success, such a run makes up for no miss.
+        if has_ended:
             self.end_incident(job, record)
 
     def end_incident(self, job: Job, success: RunRecord) -> None:

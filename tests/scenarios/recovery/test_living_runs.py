@@ -8,6 +8,7 @@ import pytest
 from cronstable.api import CancelRun, Outcome, RunEnd, RunnerUnavailable, StartRefused, template_variables
 from tests.audits import ask
 from tests.daemons import REPORT, virtual
+from tests.scenarios.paging_site import PAGER, add_pager
 from tests.scenarios.runners import Runner, list_reports, make_job
 
 BACKUP = {"executionTimeout": 5, "killTimeout": 1, "concurrencyPolicy": "Forbid", "onUnfinishedClaim": "rerun"}
@@ -218,6 +219,24 @@ async def test_a_late_success_ends_the_retries_of_its_repeat_and_releases_its_ch
         assert (len(engine.runs), len(fleet.starts)) == (1, 1)
         for node in nodes:
             assert (await ask(node, "/audit/to-repair"))["to_repair"] == 0
+
+
+@pytest.mark.parametrize("setup", ["single local", "log shared"])
+@virtual
+async def test_a_lost_run_that_had_nothing_to_do_ends_its_alert_and_its_page(fleet, engine, teach, monkeypatch):
+    teach(follow, is_run_alive)
+    add_pager(fleet)
+    monkeypatch.setenv("PAGER", "unused")
+    job = make_job("job", lasts=5, exit_code=99, skipExitCodes=[99], alert=REPORT, onPermanentFailure=PAGER)
+    async with fleet.running(**job) as (a, *_):
+        await fleet.wait_until(1)
+        engine.delay = None
+        await fleet.wait_until(20)
+        engine.delay = 0.01
+        await fleet.wait_until(150)
+        assert [row.skip_reason for row in await a.read_rows()] == ["nothing-to-do"]
+        assert [each.alert.kind for each in fleet.messages if each.alert] == ["failing", "recovered"]
+        assert (fleet.pages[0], set(fleet.pages[1:])) == (("job", "open"), {("job", "close")})
 
 
 @pytest.mark.rotate("setup")

@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from cronstable.api import Outcome, RowKind, template_variables
-from tests.daemons import DUE, REPORT, virtual
+from cronstable.api import Drain, Outcome, RowKind, template_variables
+from tests.daemons import DUE, REPORT, Fleet, virtual
 from tests.scenarios.flows import ALERT, child, job
 from tests.scenarios.paging_site import PAGER, list_subjects, run_with_pager
 from tests.scenarios.runners import make_job
@@ -227,6 +227,35 @@ async def test_a_retry_leaves_the_failure_of_an_earlier_night_open(setup):
         assert (await type_in(node, f"rerun load --scheduled-at {name_night(0)} --wait")).code == 0
         await site.wait_until(NIGHT + 120)
         assert (list_subjects(site), await list_states(site)) == ([FAILED, SETTLED], {("skipped", 0)})
+
+
+@virtual
+async def test_the_retry_of_a_manual_run_settles_it_but_another_manual_run_does_not():
+    retry = {"retry": {"maximumRetries": 1, "initialDelay": 20}}
+    async with make_site(OneMachine, [1, IDLE, 1, 1], schedule="@manual", onFailure=retry).running() as site:
+        (node,) = await site.start_all()
+        await type_in(node, "run load")
+        await site.wait_until(30)
+        assert (site.messages, await list_states(site)) == ([], {("skipped", 0)})
+        for second in (90, 150):
+            await type_in(node, "run load")
+            await site.wait_until(second)
+            assert (list_subjects(site), await list_states(site)) == ([FAILED], {("failed", 1)})
+        assert len(site.starts) == 5
+
+
+@pytest.mark.parametrize("state", [None, "shared"])
+@virtual
+async def test_a_run_that_outlasts_its_leaders_term_skips_its_child(state):
+    site = make_site(Fleet, [], FAMILY[0], onUnfinishedClaim="rerun")
+    site.election, site.state, site.lasts = "claims", state, 30
+    async with site.running():
+        old, new = await site.start("a"), await site.start("b")
+        await site.wait_until(5)
+        await old.do(Drain())
+        await site.wait_until(90)
+        assert (new.leads, len(site.starts), site.messages) == (True, 1, [])
+        assert [row.skip_detail for row in await new.read_rows("bill")] == ["load had nothing to do"]
 
 
 @virtual
