@@ -228,9 +228,12 @@ class UntoldFinder:
         # Disabling a job has ended its alert on purpose.
         if not find_return(self._versions.index.list_all(job.name)) <= problem.finished_at <= request.at:
             return False
-        if request.event is not _Event.LOADED or self._state.shared or self._loaded.config.cluster is None:
+        if request.event is not _Event.LOADED:
             return True
-        return _is_stored_here(problem, snapshot)
+        if is_every_node(job) and problem.node not in (None, self._loaded.node):
+            return False  # This daemon has got a new name, and the incident is under the former one.
+        sees_all_incidents = self._state.shared or self._loaded.config.cluster is None
+        return sees_all_incidents or _is_stored_here(problem, snapshot)
 
     def _was_held_elsewhere(self, job: Job, problem: RunRecord | None, snapshot: HostSnapshot) -> bool:
         """Return True if a failure has happened during a mute, and its node has taken the held hooks with it."""

@@ -167,7 +167,7 @@ async def test_a_mute_of_all_jobs_stays_on_its_server():
         for host in "ab":
             await site.boot(host)
         snapshot = site.up["b"].snapshot()
-        assert sorted(snapshot.muted) == ["a.boot", "a.each", "a.often", "a.rare", "hello"]
+        assert sorted(snapshot.muted) == sorted(each["name"] for each in (HELLO, *list_jobs("a")))
         assert not snapshot.paused
 
 
