@@ -82,7 +82,7 @@ def find_reached_wall(instant: int, zone: tzinfo) -> int:
     return wall if fold is None else fold.wall_high - 1
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=2048)  # An audit asks for each time of a full history, and then again for the next such job.
 def find_next(calendar: Calendar, zone: tzinfo, fixed: bool, after: int) -> int | None:
     """Return the first occurrence strictly after ``after``. Cached, because many jobs share a schedule."""
     after = max(after, EARLIEST)

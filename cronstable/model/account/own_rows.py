@@ -38,7 +38,7 @@ FIRST_MINUTE: Final = 60
 def iter_pieces(
     history: Past, first: EpochSeconds, last: EpochSeconds, cuts: Sequence[EpochSeconds]
 ) -> Iterator[Series]:
-    """Divide the period into ranges in which the same rows and limits apply, and judge each."""
+    """Divide the period into parts in which the same gaps and limits apply, and judge each."""
     edges = {first, last + 1, *cuts, *_iter_edges(history)}
     ahead = history._index.gaps[::-1]  # the gaps that have not begun, with the next one at the end
     covering: list[Gap] = []
@@ -46,23 +46,53 @@ def iter_pieces(
         while ahead and ahead[-1].first <= start:
             covering.append(ahead.pop())
         covering = [gap for gap in covering if gap.last >= start]
-        if start in history._index.singles:
-            piece = judge_time(history, start, covering)
-        else:
-            piece = _judge_range(history, start, end - 1, covering)
-        if piece is not None:
-            yield piece
+        yield from filter(None, _iter_part(history, start, end - 1, covering))
+
+
+def _iter_part(
+    history: Past, first: EpochSeconds, last: EpochSeconds, covering: Sequence[Gap]
+) -> Iterator[Series | None]:
+    """Judge each time that has rows of its own, and each range between two such times."""
+    unjudged = first
+    for at in history._index.iter_times(first, last):
+        if at < unjudged:
+            continue  # It is among the successes that were just counted.
+        if unjudged < at:
+            yield _judge_range(history, unjudged, at - 1, covering)
+        successes = None if covering else _count_successes(history, at, last)
+        yield successes or judge_time(history, at, covering)
+        unjudged = (at if successes is None else successes.last) + 1
+    if unjudged <= last:
+        yield _judge_range(history, unjudged, last, covering)
+
+
+def _count_successes(history: Past, first: EpochSeconds, last: EpochSeconds) -> Series | None:
+    """Return the consecutive occurrences from ``first`` on whose only row is an ordinary success, if there are any.
+
+    ``judge_time`` would say the same of each. Most rows of a history are like that, so this saves most of the work.
+    """
+    schedule = history.job.schedule
+    index = history._index
+    count = 0
+    until = first - 1
+    for at in index.iter_times(first, last):
+        if not index.has_only_success(at) or schedule.next_after(until) != at:
+            break
+        count += 1
+        until = at
+    if not count:
+        return None
+    (row,) = index.singles[until]
+    return Series(history.job.name, Standing.DONE, Outcome.SUCCESS.value, first, until, count, row)
 
 
 def _iter_edges(history: Past) -> Iterator[EpochSeconds]:
-    """Yield each time at which other rows or limits begin to apply."""
+    """Yield each time at which other gaps or limits begin to apply."""
     limits = history.due_after, history.due_until, history.complete_after, history.settled_until
     for limit in (*limits, history.repairs_paused_after, history.paused_after, history.lost_until):
         if math.isfinite(limit):
             yield math.floor(limit) + 1
     yield history.dates_known_from
-    for at in history._index.times:
-        yield from (at, at + 1)
     for gap in history._index.gaps:
         yield from (gap.first, gap.last + 1)
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
-from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -14,7 +14,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
-from cronstable.model.runs import Params, RowKind, RunRecord
+from cronstable.model.runs import Outcome, Params, RowKind, RunRecord
 
 
 class Span(NamedTuple):
@@ -80,6 +80,20 @@ class RowIndex:
         self.gaps.sort(key=lambda gap: gap.first)
         self.singles = {at: own for at, own in by_time.items() if _is_occurrence(job, at, own)}
         self.times = sorted(self.singles)
+
+    def iter_times(self, first: EpochSeconds, last: EpochSeconds) -> Iterator[EpochSeconds]:
+        """Yield the ``times`` from ``first`` to ``last``."""
+        for index in range(bisect_left(self.times, first), bisect_right(self.times, last)):
+            yield self.times[index]
+
+    def has_only_success(self, at: EpochSeconds) -> bool:
+        """Return True if one of the ``times`` has a single row: the success of a run that the schedule has started."""
+        rows = self.singles[at]
+        if len(rows) != 1 or rows[0].outcome is not Outcome.SUCCESS:
+            return False
+        key = rows[0].key
+        is_by_hand = key.scheduled_at is None or key.started_by is not None
+        return bool(key.run_id) and not is_by_hand and not key.params
 
     def list_covering(self, at: EpochSeconds) -> list[Gap]:
         """Return the gaps that include a time."""
