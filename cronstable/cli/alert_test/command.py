@@ -18,11 +18,13 @@ from cronstable.cli.alert_test.destinations import Destination, SampleBuilder, l
 from cronstable.cli.alert_test.idle_host import IdleHost
 from cronstable.cli.alert_test.sending import send_sample
 from cronstable.cli.job_names import suggest_job
-from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings, warn
+from cronstable.cli.loading import load_now, load_plugins_and_warn, print_findings, warn
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable.config.model import Config
+from cronstable.config.shares import load_in_time
 from cronstable.engine.runs.masking import SecretReader
 from cronstable.model.job import Job, Json
+from cronstable.system.share_reads import ShareReads
 
 
 @click.command("test-alert")
@@ -51,7 +53,8 @@ def alert_test_command(
     Exit code: 0 if every sample was delivered, 1 if one was not or there is no reporter, 2 for wrong usage.
     """
     plugins = load_plugins_and_warn(warn)
-    result = create_loader(path, plugins)()
+    # As in a daemon with --keep-going, a missing user or file is only a warning. The alerts matter most at that time.
+    result = load_in_time(partial(load_now, path, plugins, keep_going=True), ShareReads())
     print_findings(result, "text")
     if (config := result.config) is None:
         raise click.ClickException(f"{path} cannot be used")

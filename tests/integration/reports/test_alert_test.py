@@ -70,6 +70,13 @@ def test_each_destination_gets_one_sample_and_each_answer_is_printed(run, endpoi
     assert (len(server.mails), len(endpoint.requests)) == (1, 3)
 
 
+def test_a_job_without_its_user_stops_no_sample(run, endpoint):
+    config = {"defaults": {"alert": hook(webhook=webhook(endpoint, "ok"))}}
+    code, text = run(config, keys={"user": "no-such-user"})
+    assert (code, text.splitlines()) == (0, ["webhook (alert of a and 2 more jobs)", "  ok      127.0.0.1 answers 200"])
+    assert "cannot be used" in str(run(config, keys={"schedule": "never"})[0])
+
+
 @pytest.mark.filterwarnings("ignore:.imghdr. is deprecated:DeprecationWarning")
 @pytest.mark.parametrize("place", ["alert", "onFailure", "notify"])
 def test_no_incident_stays_open_and_none_of_a_real_job_is_touched(run, endpoint, monkeypatch, place):
