@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import tzinfo
 from http import HTTPStatus
 from statistics import median
@@ -38,6 +38,7 @@ from cronstable_builtin.answers.runs import (
     StatsJson,
 )
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_object, to_rows
+from cronstable_builtin.remote.error_lines import fetch_error_lines
 from cronstable_builtin.remote.history.period import Bound, Query, build_period_query, fetch_period, period_options
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option, tag_option
 from cronstable_builtin.remote.selection import Selection
@@ -56,6 +57,8 @@ from cronstable_builtin.remote.waiting import (
 
 DEFAULT_COUNT: Final = 20
 COUNT_IN_PERIOD: Final = 1000
+MAX_ERROR_LINES: Final = 50
+"""Each takes a request."""
 _OUTCOMES: Final[dict[str, tuple[str, ...]]] = {
     State.OK: ("success",),
     State.FAILED: ("failure",),
@@ -135,7 +138,8 @@ def runs_command(
             show_json(history)
         else:
             entry = node.get(JobJson, build_job_path(patterns[0], "?removed=true"))
-            _show_job(history, entry, ran_on, read_clock(context))
+            errors = _fetch_errors(node, ((patterns[0], row) for row in to_rows(history.get("runs"))))
+            _show_job(history, entry, ran_on, errors, read_clock(context))
         return
     query = build_period_query(node, Selection(patterns, tags), first, last)
     sent = ",".join(dict.fromkeys(outcome for word in outcomes for outcome in _OUTCOMES[word]))
@@ -144,7 +148,8 @@ def runs_command(
     if as_json:
         show_json(document)
     else:
-        _show_all(document, read_time(document.get("generated_at")) or read_clock(context))
+        errors = _fetch_errors(node, ((row["job"], row) for row in to_rows(document.get("runs"))))
+        _show_all(document, errors, read_time(document.get("generated_at")) or read_clock(context))
     for problem in document.get("problems") or ():
         click.echo(f"cronstable: the list is incomplete: {sanitize(problem)}", err=True)
 
@@ -175,7 +180,15 @@ def _fetch_all(node: NodeClient, query: Query, count: int, words: Sequence[str])
     return {**document, "runs": runs[:count], "next": following}
 
 
-def _show_job(document: RunsJson, entry: JobJson, ran_on: str | None, now: float) -> None:
+def _fetch_errors(node: NodeClient, runs: Iterable[tuple[str, RunRowJson]]) -> dict[str, str]:
+    """Return the error lines of the first failed runs, by run id. Only a terminal gets them."""
+    if not is_terminal():
+        return {}
+    failed = [(job, run_id) for job, row in runs if row["outcome"] == "failure" and (run_id := row.get("run_id"))]
+    return fetch_error_lines(node, failed[:MAX_ERROR_LINES])
+
+
+def _show_job(document: RunsJson, entry: JobJson, ran_on: str | None, errors: Mapping[str, str], now: float) -> None:
     runs = to_rows(document.get("runs"))
     ended = {row.get("run_id") for row in runs}
     rows: list[HistoryRow] = []
@@ -185,14 +198,14 @@ def _show_job(document: RunsJson, entry: JobJson, ran_on: str | None, now: float
     rows += runs
     zone = choose_shown_zone(entry)
     summary = _summarise(runs, document.get("stats"))
-    show_with_verdict([summary] if summary else [], *_build_table(rows, [zone] * len(rows)), _STACK)
+    show_with_verdict([summary] if summary else [], *_build_table(rows, [zone] * len(rows), errors), _STACK)
 
 
-def _show_all(document: RunListJson, now: float) -> None:
+def _show_all(document: RunListJson, errors: Mapping[str, str], now: float) -> None:
     active, ended = to_rows(document.get("running")), to_rows(document.get("runs"))
     runs: list[ListedActiveRunJson | ListedRunJson] = [*active, *ended]
     marked = [_mark_running(run, run.get("usual_duration"), now) for run in active]
-    headings, rows = _build_table([*marked, *ended], [find_zone(run) for run in runs])
+    headings, rows = _build_table([*marked, *ended], [find_zone(run) for run in runs], errors)
     headings.insert(1, "JOB")
     for row, run in zip(rows, runs, strict=True):
         row.insert(1, Cell(sanitize(run.get("job")), "bold"))
@@ -240,9 +253,13 @@ def _count_states(rows: Iterable[HistoryRow]) -> Counter[str]:
     return counts
 
 
-def _build_table(runs: Sequence[HistoryRow], zones: Sequence[tzinfo | None]) -> tuple[list[str], list[list[Cell]]]:
+def _build_table(
+    runs: Sequence[HistoryRow], zones: Sequence[tzinfo | None], errors: Mapping[str, str]
+) -> tuple[list[str], list[list[Cell]]]:
     headings = ["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"]
-    rows = [format_run(run, zone) for run, zone in zip(runs, zones, strict=True)]
+    rows = [
+        format_run(run, zone, errors.get(run.get("run_id") or "", "")) for run, zone in zip(runs, zones, strict=True)
+    ]
     if len({str(row.get("node")) for row in runs}) > 1:
         insert_column(headings, rows, "NODE", [Cell(sanitize(row.get("node"))) for row in runs])
     if any(row.get("handle") is not None for row in runs):
@@ -275,8 +292,8 @@ def _is_shown_as_due(row: HistoryRow) -> bool:
     return is_miss and is_terminal() and bool(row.get("scheduled_at")) and not row.get("attempt")
 
 
-def format_run(row: HistoryRow, zone: tzinfo | None) -> list[Cell]:
-    """Return the cells that every list of runs has."""
+def format_run(row: HistoryRow, zone: tzinfo | None, error: str = "") -> list[Cell]:
+    """Return the cells that every list of runs has. ``error`` is the error line of a failed run."""
     by = name_run(row) or str(row.get("trigger") or "")
     if by == "catchup" and is_terminal():
         by = "catch-up"
@@ -286,6 +303,8 @@ def format_run(row: HistoryRow, zone: tzinfo | None) -> list[Cell]:
     if _is_shown_as_due(row):
         when = format_time(row.get("scheduled_at"), zone)
     code = row.get("exit_code")
+    # The times in a job's own output stay as they are.
+    reason = sanitize(explain_run(row, error)) if error else convert_times(sanitize(_explain(row, zone)), zone)
     return [
         Cell(when),
         format_state(name_json_row(row)),
@@ -293,7 +312,7 @@ def format_run(row: HistoryRow, zone: tzinfo | None) -> list[Cell]:
         Cell(format_duration(row.get("duration"))),
         Cell(by),
         Cell(str(row.get("run_id") or ""), DIM),
-        Cell(convert_times(sanitize(_explain(row, zone)), zone)),
+        Cell(reason),
     ]
 
 

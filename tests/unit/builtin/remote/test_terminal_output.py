@@ -134,6 +134,16 @@ def test_why_says_who_has_dismissed_a_failure(send, line):
     assert said.splitlines()[0].endswith("It was dismissed by ops: billed by hand.")
 
 
+@pytest.mark.parametrize("line", ["a", "--outcome failed"])
+def test_only_a_terminal_gets_the_error_line_of_a_failed_run(send, line):
+    listing = {"runs": [RUN | {"job": "a", "outcome": "failure", "fail_reason": "exit 2"}], "generated_at": NOW}
+    documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": listing, "/runs": listing}
+    assert "  exit 2" in send(runs.runs_command, line, documents, 200)[1]  # The output is gone.
+    documents["/jobs/a/logs/page"] = {"error_line": "Connection refused"}
+    assert "Connection refused (exit 2)" in send(runs.runs_command, line, documents, 200)[1]
+    assert "Connection refused" not in send(runs.runs_command, line, documents)[1]
+
+
 def test_the_usual_duration_is_a_median_and_a_refused_start_is_no_occurrence(send):
     rows = [RUN | {"duration": each} for each in (2, 3, 50)] + [RUN | {"outcome": "failure", "duration": 900}]
     rows += [{"outcome": "skipped", "skip_reason": "concurrency-forbid", "scheduled_at": at} for at in (AT, None)]
