@@ -33,7 +33,7 @@ async def ask(node, path, query=()):
         each for each in collect_routes(PeriodEndpoints(ApiContext(node.host, None, None))) if each.path == path
     )
     pairs = MultiDict([(name, str(value)) for name, value in MultiDict(query).items()])
-    document = json.loads((await route.endpoint(SimpleNamespace(query=pairs))).body)
+    document = json.loads((await route.endpoint(SimpleNamespace(query=pairs, transport=object()))).body)
     check_document(route.response, document)
     return document
 

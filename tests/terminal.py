@@ -120,6 +120,7 @@ async def _request(node, method, path, body, key):
         headers=CIMultiDict({"Accept": "application/json"} | ({} if key is None else {"Idempotency-Key": key})),
         if_none_match=None,
         remote=None,
+        transport=object(),
         path=url.path,
         read=read,
     )

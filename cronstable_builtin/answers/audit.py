@@ -61,6 +61,7 @@ class AuditSeriesJson(SpanJson, CauseJson):
     repair: RepairJson
     blocks: NotRequired[list[str]]
     error: NotRequired[str]
+    made_up: NotRequired[OnlyTrue]
 
 
 class OmittedJson(SpanJson, _With):
@@ -87,6 +88,7 @@ class AuditCellJson(CauseJson):
     open: NotRequired[int]
     unknown: NotRequired[int]
     repaired: NotRequired[int]
+    made_up: NotRequired[int]
 
 
 class ParentCheckJson(TypedDict):
@@ -119,6 +121,7 @@ class AuditJobJson(AuditCountsJson, JobBeginningJson):
     parents: list[str]
     removed: NotRequired[OnlyTrue]
     frequent: NotRequired[OnlyTrue]
+    made_up: NotRequired[int]
     cells: NotRequired[list[AuditCellJson]]
     revised_at: NotRequired[Time]
     occurrences: NotRequired[list[AuditOccurrenceJson]]
@@ -204,3 +207,5 @@ class AuditJson(AccountJson, AuditCountsJson, _Period):
     jobs: list[AuditJobJson]
     omitted: NotRequired[list[OmittedJson]]
     older: NotRequired[OlderJson]
+    made_up: NotRequired[int]
+    on_repair_list: NotRequired[int]

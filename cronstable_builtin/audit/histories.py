@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace as replace_fields
 from typing import Final, Literal, NamedTuple
 
@@ -31,7 +31,7 @@ from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
 from cronstable.model.policies import ConcurrencyPolicy, OnMissed
 from cronstable.model.results import is_done, select_period
-from cronstable.model.runs import RunRecord, merge_rows
+from cronstable.model.runs import Outcome, RunRecord, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS, ClusterRuns, PeerExchange
 from cronstable_builtin.audit.own_history import OwnHistory, ReachedRows
 from cronstable_builtin.audit.pause_watch import find_pause_start
@@ -99,8 +99,8 @@ class ClusterHistories:
     _exchange: Callable[[], PeerExchange | None]
     _clock: Clock
 
-    async def refresh(self, jobs: Sequence[str] = ()) -> None:
-        await self._undone.refresh(jobs)
+    async def refresh(self, jobs: Sequence[str] = (), *, since: EpochSeconds = 0) -> None:
+        await self._undone.refresh(jobs, since)
 
     async def list_removed(self) -> list[str]:
         await self._versions.refresh()
@@ -113,6 +113,7 @@ class ClusterHistories:
         limit: int = MAX_HISTORY_ROWS,
         *,
         only_unsettled: bool = False,
+        outcomes: Collection[Outcome] = (),
         peer_timeout: Seconds | None = None,
         until: EpochSeconds | None = None,
     ) -> list[JobHistory]:
@@ -123,8 +124,9 @@ class ClusterHistories:
         await self._versions.wait_current()
         jobs = self._select_unsettled(jobs) if only_unsettled else jobs
         links: list[_Link] = []
-        wanted = await self._read_jobs(jobs, AskHistory((), since, limit, until=until), peer_timeout, links)
-        if limit >= MAX_HISTORY_ROWS:
+        request = AskHistory((), since, limit, until=until)
+        wanted = await self._read_jobs(jobs, request, peer_timeout, links, outcomes)
+        if limit >= MAX_HISTORY_ROWS and not outcomes:
             await self._add_ancestors(links, since, until, peer_timeout)
         return wanted
 
@@ -180,7 +182,12 @@ class ClusterHistories:
         return schedule.prev_before(newest) or newest
 
     async def _read_jobs(
-        self, names: Sequence[str], request: AskHistory, peer_timeout: Seconds | None, links: list[_Link]
+        self,
+        names: Sequence[str],
+        request: AskHistory,
+        peer_timeout: Seconds | None,
+        links: list[_Link],
+        outcomes: Collection[Outcome] = (),
     ) -> list[JobHistory]:
         """Return the histories of the jobs that are known, and add the ``links`` to their parents."""
         if not (jobs := [*filter(None, map(self._versions.find_past_job, names))]):
@@ -190,7 +197,9 @@ class ClusterHistories:
         reading = _Reading(request, self._runs.version, members, {job.name: {} for job in jobs})
         if not self._versions.is_read:
             reading.problems.append("the state store does not answer")
-        await self._read_own(jobs, request.since, request.limit, reading)
+        if self._runs.get_coverage().source == "peers":
+            outcomes = ()  # Any of this node's rows may outrank a wanted row of a peer.
+        await self._read_own(jobs, outcomes, reading)
         coverage = self._runs.get_coverage()
         if coverage.source == "peers":
             await self._ask_peers(jobs, self._make_question(jobs, reading), peer_timeout, reading)
@@ -207,14 +216,16 @@ class ClusterHistories:
 
     # -- reading ------------------------------------------------------------------------------------------------------
 
-    async def _read_own(self, jobs: Sequence[Job], since: EpochSeconds, limit: int, reading: _Reading) -> None:
+    async def _read_own(self, jobs: Sequence[Job], outcomes: Collection[Outcome], reading: _Reading) -> None:
+        request = reading.request
         waiting = iter(jobs)  # The readers share this iterator, so each job is read once.
         errors: list[TimeoutError] = []
 
         async def read() -> None:
             try:
                 for job in waiting:
-                    reading.found[job.name][self._replica.node] = await self._own_history.read(job, since, limit)
+                    rows = await self._own_history.read(job, request.since, request.limit, outcomes)
+                    reading.found[job.name][self._replica.node] = rows
             except TimeoutError as error:  # The caller is not to get an exception group.
                 errors.append(error)
 

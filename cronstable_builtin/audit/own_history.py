@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import ClassVar, Final
 
@@ -21,17 +21,18 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.row_reader import RowReader
 from cronstable.engine.state.rules.late_rows import LATE_ROWS, reaches_back
-from cronstable.engine.state.rules.records import decode_runs, encode_run
+from cronstable.engine.state.rules.records import decode_runs, encode_run, make_stream_name
 from cronstable.engine.state.rules.rollouts import ROLLOUT_TIME
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job, Json
 from cronstable.model.results import select_period
-from cronstable.model.runs import RowKind, RunRecord
+from cronstable.model.runs import Outcome, RowKind, RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.system import Threads
 from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
+from cronstable_builtin.audit.rules.outcome_filter import select_records
 from cronstable_builtin.audit.stored_order import StoredOrder
 from cronstable_builtin.audit.undone_copier import UndoneCopier
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
@@ -68,6 +69,14 @@ class LongRowReader(RowReader):
 
     _threads: Threads
 
+    async def read_outcomes(self, job: str, limit: int, outcomes: Collection[Outcome]) -> Sequence[RunRecord] | None:
+        """Like ``read``, but may leave out the rows that ``select_records`` does not select."""
+        if len(self._names.list_stored(job)) > 1:
+            return await self.read(job, limit)  # A row under one name may outrank a row under another.
+        if (records := await self._state.read(make_stream_name("runs", job), limit=limit)) is None:
+            return None
+        return self._names.select(job, job, await self._decode(job, select_records(records, outcomes)))
+
     async def _decode(self, name: str, records: Sequence[Mapping[str, Json]]) -> list[RunRecord]:
         parse = partial(decode_runs, name, records, self._clock.now().wall)
         if len(records) <= ROWS_ON_THE_LOOP:
@@ -81,7 +90,7 @@ class OwnHistory:
 
     _loaded: LoadedConfig
     _state: StateClient
-    _rows: RowReader
+    _rows: LongRowReader
     _order: StoredOrder
     _copier: UndoneCopier
     _versions: JobVersions
@@ -93,9 +102,12 @@ class OwnHistory:
     _replica: Replica
     _clock: Clock
 
-    async def read(self, job: Job, since: EpochSeconds, limit: int) -> ReachedRows:
-        """Return the job's rows back to ``since``, but only the newest ``limit`` stored ones."""
-        stored = await self._read_stored(job, since, limit) if self._state.configured else ()
+    async def read(self, job: Job, since: EpochSeconds, limit: int, outcomes: Collection[Outcome] = ()) -> ReachedRows:
+        """Return the job's rows back to ``since``, but only the newest ``limit`` stored ones.
+
+        ``outcomes`` is as in ``Histories.read``.
+        """
+        stored = await self._read_stored(job, since, limit, outcomes) if self._state.configured else ()
         copies = await self._copier.read_lost(job.name)
         rows = list(stored or ())
         # An older failure in memory may have outlived the row of its repair.
@@ -178,12 +190,17 @@ class OwnHistory:
             if is_name_unused and (is_crontab_line or until + grace <= self._clock.now().wall):
                 yield until
 
-    async def _read_stored(self, job: Job, since: EpochSeconds, limit: int) -> Sequence[RunRecord] | None:
+    async def _read_stored(
+        self, job: Job, since: EpochSeconds, limit: int, outcomes: Collection[Outcome]
+    ) -> Sequence[RunRecord] | None:
         """Read the job's rows back to ``since``. Return None if the store does not answer."""
         name = job.name
         now = self._clock.now().wall
         expected = count_occurrences(job.schedule, since - 1, int(now)) if since and job.schedule.timed else limit
         count = min(limit, expected + expected // 8 + 2 * LATE_ROWS)
+        if outcomes and count >= min(limit, self._kept):
+            # Only a read of the whole history can skip rows. A shorter one needs them to know how far it reaches.
+            return await self._rows.read_outcomes(name, limit, outcomes)
         while (rows := await self._rows.read(name, count, since=since - ROLLOUT_TIME)) is not None:
             # A damaged row is left out, so a read that is a little short may not have reached the first.
             is_whole = len(rows) < count - LATE_ROWS

@@ -29,6 +29,8 @@ from cronstable_builtin.cluster_view.runs.replica import ReplicaObserver
 READ_TIMEOUT: Final[Seconds] = 30.0
 REFRESH_TIMEOUT: Final[Seconds] = 1.0
 AUDIT_TIMEOUT: Final[Seconds] = 10.0
+"""An audit waits so long for its reads. It waits again if some of them have succeeded meanwhile."""
+MAX_AUDIT_WAITS: Final = 12
 RETRY_INTERVAL: Final[Seconds] = 5.0
 """How often the readers of the list have an incomplete read repeated."""
 LONG_LIST: Final = 30
@@ -271,7 +273,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         """Return the job's oldest listed time, or the present."""
         return min((series[0].first for series in self.get(job).values()), default=int(self._clock.now().wall))
 
-    async def refresh(self, jobs: Sequence[str]) -> None:
+    async def refresh(self, jobs: Sequence[str], since: EpochSeconds) -> None:
         """Implements ``Histories.refresh``. A store may have gained or lost a row without this node's knowledge."""
         self._request_postponed()
         if not jobs:
@@ -281,10 +283,18 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         doubtful = {*self._found, *self._requests, *self.unread, *self.incomplete_read_at}
         for name in jobs:
             if self.get_owed_until(name):
-                self._request_first(name, 0)
+                self._request_first(name, min(since, self.find_oldest(name)))
             elif name in doubtful:
                 self._request_first(name, self.find_oldest(name))
-        await self._wait_for(jobs, AUDIT_TIMEOUT)
+        for _ in range(MAX_AUDIT_WAITS):
+            before = self._count_lacking(jobs)
+            await self._wait_for(jobs, AUDIT_TIMEOUT)
+            if self._count_lacking(jobs) >= before:
+                return
+
+    def _count_lacking(self, jobs: Sequence[str]) -> int:
+        """Return how many of the jobs wait for a read, or have got an incomplete one."""
+        return len({*self._requests, self._reading, *self.incomplete_read_at}.intersection(jobs))
 
     async def wait_until_current(self) -> None:
         """Wait briefly until the rows that have just arrived are judged, and the due times that lack one."""

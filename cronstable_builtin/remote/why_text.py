@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from cronstable.cli.terminal import format_duration, sanitize
+from cronstable.model.account import TOO_OLD
 from cronstable.model.account.series import RULED_OUT
 from cronstable.model.decision import Reason
 from cronstable.model.printable import format_count
@@ -319,6 +320,8 @@ def _explain_span(facts: JobFacts, start: int, end: int) -> str:
     if beginning.get("reason") == "new":
         change = str(beginning.get("text")).removesuffix(" then").replace("the job is new", "it was added")
         return f"{job} was not due at {when}: {change} later, at {begins}."
+    if beginning.get("reason") == "trimmed":
+        return f"{job} for {when} is {TOO_OLD}: its history begins at {begins}; {beginning.get('text')}."
     if begins:
         return f"{job} may have run at {when}: its history begins at {begins}; {beginning.get('text')}."
     if account.get("due") == 0:

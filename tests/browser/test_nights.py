@@ -112,7 +112,7 @@ def test_the_first_screen_shows_friday_and_three_clicks_repair_it(nights, open_p
     expect(page.locator('[data-filter="undone"] b')).to_have_text("3")
     page.goto(f"{nights.follower.url}#/timeline")
     expect(nights.find_cell(page, f"{chain}-mail")).to_have_class("fate f-repaired")
-    expect(page.locator(".totals")).to_contain_text(", 3 not done")
+    expect(page.locator(".totals")).to_contain_text("due: 3 not done, ")
 
 
 def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_factory, tmp_path, free_ports, open_page):
@@ -250,7 +250,7 @@ def test_run_now_offers_the_rerun_first(nights, open_page, job):
 def test_the_grid_shows_a_chain_in_its_order_and_a_cell_opens_its_run(nights, open_page):
     page = open_page(f"{nights.follower.url}#/timeline?job=seen")
     expect(page.get_by_role("rowheader")).to_have_text([f"seen-{step}" for step in STEPS])
-    expect(page.locator(".totals")).to_have_text("9 due: 6 ok, 3 not done")
+    expect(page.locator(".totals")).to_have_text("9 due: 3 not done, 6 ok")
     fates = {"seen-invoice": "failed", "seen-charge": "blocked", "seen-mail": "blocked"}
     for job, fate in fates.items():
         expect(nights.find_cell(page, job)).to_have_class(f"fate f-{fate}")
@@ -382,9 +382,9 @@ def test_a_long_grid_reads_only_its_visible_rows_and_works_by_keyboard(nights, o
     assert page.locator("[data-job]").count() < 60
     assert page.evaluate("window.asked.size") < 150
     page.get_by_role("button", name="Only not done").click()
-    expect(page.locator(".totals")).to_have_text("2,001 due: 2,000 ok, 1 not done")
+    expect(page.locator(".totals")).to_have_text("2,001 due: 1 not done, 2,000 ok")
     expect(page.get_by_role("rowheader")).to_have_text(["job-1999"])
-    expect(page.locator(".grid .f-missed")).to_have_attribute("title", re.compile("on b: downtime\n1 ok, 1 not done"))
+    expect(page.locator(".grid .f-missed")).to_have_attribute("title", re.compile("on b: downtime\n1 not done, 1 ok"))
 
 
 EDGES = """async ([kind, end]) => {

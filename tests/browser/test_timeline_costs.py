@@ -17,6 +17,7 @@ def site(daemons, tmp_path_factory):
     folder = tmp_path_factory.mktemp("site")
     nightly = {"schedule": f"{NIGHT:%M %H} * * *", "utc": True}
     jobs = [{"name": "once", "command": f"test -e {folder}/seen || ! touch {folder}/seen"}, {"name": "quiet"}]
+    jobs.append({"name": "twice", "command": f"test -e {folder}/failed || ! touch {folder}/failed"})
     ticker = {"name": "ticker", "schedule": "* * * * * * *"}
     node = daemons(*(job | nightly for job in jobs), ticker, state={"path": f"{folder}/state"})
     node.wait_until_ready()
@@ -58,6 +59,27 @@ def test_the_rerun_of_an_earlier_night_is_shown(site, open_page, job, period):
     expect(page.locator(".totals")).to_have_text(fresh.locator(".totals").inner_text())
     shown, expected = (each.locator(".grid .fate").evaluate_all(DESCRIBE_CELLS) for each in (page, fresh))
     assert shown == expected
+
+
+def test_a_failure_is_no_longer_red_once_a_later_night_has_made_up_for_it(site, open_page):
+    rerun(site, "twice", NIGHT)
+    page = open_page(f"{site.url}#/timeline?job=twice", zone="UTC")
+    cell = page.locator(f'[data-at="{NIGHT.isoformat()}"]')
+    expect(cell).to_have_class("fate f-failed")
+    expect(page.locator(".totals")).to_have_text("1 due: 1 not done")
+    rerun(site, "twice", NIGHT + timedelta(days=1))
+    expect(cell).to_have_class("fate f-recovered")
+    expect(page.locator(".totals")).to_have_text("2 due: 1 ok, 1 made up for")
+    page.get_by_role("button", name="Only not done").click()
+    expect(page.locator(".empty")).to_have_text("Later runs made up for all that is not done.")
+
+
+def test_trimmed_rows_are_too_old_to_check(daemons, tmp_path, open_page):
+    node = daemons({"name": "a", "schedule": "* * * * * * *"}, state={"path": f"{tmp_path}/state", "maxRunsPerJob": 1})
+    node.wait_for("audit", lambda audit: audit and audit.get("unknown"))
+    totals = open_page(f"{node.url}#/timeline").locator(".totals")
+    expect(totals).to_contain_text("too old to check")
+    expect(totals).not_to_contain_text("may have run")
 
 
 def test_a_hidden_tab_fetches_no_account(site, open_page):

@@ -13,6 +13,7 @@ from tests.compatibility.release_2_5.answers import play
 from tests.compatibility.replay import list_releases
 
 ADDED = ("added_at", "joined_at", "may_have_run", "next_repair", "owed", "scheduled_date", "skip_cause", "to_repair")
+ADDED += ("on_repair_list",)
 """The fields that later releases have added."""
 ADDED_PLACES = r" nodes \d+ retry |^/jobs\S* 200( \d+)?( nodes \d+)? state$|^\S+ 4\d\d (code|values \w+)$"
 """The added fields whose names older fields have too."""

@@ -20,6 +20,8 @@ NO_HISTORY: Final = "no-history"
 MEMBER_LEFT: Final = "member-left"
 UNKNOWN_DATES: Final = "unknown-dates"
 DUE: Final = "due"
+TOO_OLD: Final = "too old to check"
+"""The words for the occurrences whose rows were trimmed. Unlike "may have run", they ask nobody to check the work."""
 _TEXTS: Final = {
     NO_RECORD: "it was due, and no run or skip is recorded",
     NO_HISTORY: "the history does not cover it",
@@ -91,6 +93,8 @@ class Series:
         """The cause in plain words. It is meant for people, and its wording may change."""
         if (row := self.row) is None:
             text = _TEXTS.get(self.cause, self.cause)
+            if self.cause == NO_HISTORY:
+                return f"{TOO_OLD}: {text}"
             return f"{State.MAY_HAVE_RUN}: {text}" if self.may_have_run else text
         name = row.former_name or row.key.job
         is_renamed = name != self.job

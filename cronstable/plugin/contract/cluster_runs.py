@@ -13,7 +13,7 @@ from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
 from cronstable.model.error_line import LINES_READ, find_error_line
 from cronstable.model.job import Job
-from cronstable.model.runs import Line
+from cronstable.model.runs import Line, Outcome
 
 MAX_HISTORY_ROWS: Final = 10_000
 
@@ -151,7 +151,13 @@ class Histories(Protocol):
     """Reads the past of jobs from the state store and the other nodes. Use it on the event loop."""
 
     async def read(
-        self, jobs: Sequence[str], since: EpochSeconds, limit: int = MAX_HISTORY_ROWS, *, only_unsettled: bool = False
+        self,
+        jobs: Sequence[str],
+        since: EpochSeconds,
+        limit: int = MAX_HISTORY_ROWS,
+        *,
+        only_unsettled: bool = False,
+        outcomes: Collection[Outcome] = (),
     ) -> Sequence[JobHistory]:
         """Return the histories back to the Unix time ``since``: one per job, or per job and node. Name a few jobs.
 
@@ -161,12 +167,16 @@ class Histories(Protocol):
 
         ``only_unsettled`` leaves out each job whose history cannot be too short to show what is to repair. The others
         need each occurrence or once did, or a restart may have lost their last result.
+
+        With ``outcomes``, a history may lack the rows with other outcomes. It still has each row that replaces or
+        outranks a wanted one. Do not ``judge`` such a history.
         """
 
-    async def refresh(self, jobs: Sequence[str] = ()) -> None:
+    async def refresh(self, jobs: Sequence[str] = (), *, since: EpochSeconds = 0) -> None:
         """Bring what is to repair up to date for the next snapshot. See ``HostSnapshot.unread_jobs`` for the rest.
 
-        It waits a second at most. Those of the ``jobs`` that can owe work are read again, for up to ten seconds.
+        Without ``jobs``, it waits a second at most. Those of the ``jobs`` that can owe work are read again, back to
+        ``since`` at least. That takes up to two minutes, or ten seconds if no read succeeds.
         """
 
     async def list_removed(self) -> Sequence[str]:

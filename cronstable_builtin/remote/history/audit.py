@@ -22,8 +22,8 @@ from cronstable_builtin.remote.history.audit_text import (
     format_summary,
 )
 from cronstable_builtin.remote.history.digest import format_digest
-from cronstable_builtin.remote.history.frequent_jobs import has_outgrown_history
 from cronstable_builtin.remote.history.period import Bound, build_period_query, fetch_period, period_options
+from cronstable_builtin.remote.history.summing import has_outgrown_history
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options, tag_option
 from cronstable_builtin.remote.selection import Selection
 
@@ -76,10 +76,11 @@ def audit_command(
     cronstable audit 'billing-*' --from 2026-11-01 --to 2026-11-30 --json
 
     \f
-    Without --until, the older occurrences of jobs with `onMissed: run-all` count too.
+    Without --until, the older occurrences of jobs with `onMissed: run-all` count too. What a later run has made up for
+    is only summed up, unless you name its job. It still counts for the exit code.
 
     --to-repair lists each occurrence of such a job that is not done, and each other job that has not recovered. --since
-    then only says how far back the history of such a job must reach.
+    then only says how far back the history of such a job is read again, and must reach.
 
     --digest begins with a title such as "3 to repair". It prints nothing if the list is empty and complete. Causes
     come before the jobs that they block. A list of more than 20 lines is cut, and says what is not shown.
@@ -102,7 +103,7 @@ def audit_command(
     if to_repair:
         account = fetch_period(node, ToRepairJson, "/audit/to-repair", query)
         counts = [account.get("to_repair")]
-        lines = format_repairs(account, options)
+        lines = format_repairs(account, options, is_complete=_is_complete(account))
     else:
         account = fetch_period(node, AuditJson, "/audit", query)
         counts = [account.get(key) for key in COUNTS]
@@ -117,7 +118,9 @@ def audit_command(
     code = _choose_exit_code(account, allow_short_history=allow_short_history)
     if digest:
         if code != OK:
-            click.echo(format_digest(cast(ToRepairJson, account), options, Selection(patterns, tags).to_arguments()))
+            selection = Selection(patterns, tags).to_arguments()
+            is_complete = not account.get("problems") if allow_short_history else _is_complete(account)
+            click.echo(format_digest(cast(ToRepairJson, account), options, selection, is_complete=is_complete))
         return OK
     if as_json:
         show_json(account)

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from cronstable.cli.terminal import Moment, convert_times, format_iso_time, format_table_time, format_time, sanitize
 from cronstable.messages.report_text import CHAT_LINE_LENGTH
-from cronstable.model.account import DISMISSED
+from cronstable.model.account import DISMISSED, TOO_OLD
 from cronstable.model.printable import format_count
 from cronstable.model.repairs import CHECK_FIRST, FORCE_RISK
 from cronstable.model.state_words import State
@@ -30,8 +30,8 @@ from cronstable_builtin.answers.audit import (
     ToRepairJson,
 )
 from cronstable_builtin.remote.client import to_object, to_rows
-from cronstable_builtin.remote.history.frequent_jobs import Gaps, has_outgrown_history, split_gaps
 from cronstable_builtin.remote.history.period import find_common_zone
+from cronstable_builtin.remote.history.summing import Gaps, count_too_old, has_outgrown_history, split_gaps, sum_made_up
 from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import find_zone
 
@@ -40,8 +40,10 @@ _FormatTime: TypeAlias = Callable[[Moment, tzinfo | None], str]
 MAX_OWED_LINES: Final = 4
 MAX_NAMES: Final = 5
 MAX_LEFT_OUT: Final = 10
-SAME_EDIT: Final = 3600
-"""Histories that begin for one reason within so many seconds share a line."""
+MAX_MADE_UP: Final = 10
+SAME_BEGINNING: Final = 3600
+"""New or trimmed histories that begin within so many seconds share a line."""
+INCOMPLETE_LIST: Final = "The list of what to repair is incomplete"
 REMEDIES: Final = {
     "trimmed": "raise `state.maxRunsPerJob`",
     "restart": "add a `state` section",
@@ -70,16 +72,20 @@ def format_account(
 ) -> Iterator[str]:
     """Yield the verdict with the totals, what is not done or skipped, and what the account lacks.
 
-    ``selection`` holds the arguments that chose the jobs, for the command that lists older work.
+    ``selection`` holds the arguments that chose the jobs, for the commands that list more. A job that it names gets all
+    its series, even if a later run has made up for them.
     """
     zone = find_common_zone(to_rows(account.get("jobs")))
     end = "now" if is_until_now else format_time(account.get("to"), zone)
     verdict = click.style(_format_verdict(account, is_complete=is_complete), bold=True)
     yield f"{verdict}: {_format_totals(account)} ({format_time(account.get('from'), zone)} to {end})"
-    listed, gaps = split_gaps(account)
+    made_up = sum_made_up(account, selection)
+    listed, gaps = split_gaps(account, made_up)
     yield from _format_undone(listed, reach)
     yield from map(_format_gaps, gaps)
-    shown = sum(row["count"] for row in listed) + sum(each.count for each in gaps)
+    if account.get("on_repair_list") and not _count_open(account):
+        yield format_command(shlex.join(["cronstable", "audit", "--to-repair", *selection]), None, reach)
+    shown = sum(row["count"] for row in listed) + sum(each.count for each in (*gaps, *made_up))
     if account.get("truncated") and shown < account["not_done"]:
         yield "only the newest series of each job are listed; an earlier --to shows the others"
     for older in to_rows([account.get("older")]):
@@ -87,12 +93,15 @@ def format_account(
         yield click.style(f"{count} still not done", fg="red", bold=True)
         command = ["cronstable", "audit", "--from", format_iso_time(older.get("first"), zone), *selection]
         yield format_command(shlex.join(command), None, reach)
+    yield from _format_made_up(made_up)
     yield from _format_left_out(to_rows(account.get("omitted")))
     yield from _format_holes(account)
 
 
-def format_repairs(document: ToRepairJson, reach: Reach) -> Iterator[str]:
+def format_repairs(document: ToRepairJson, reach: Reach, *, is_complete: bool) -> Iterator[str]:
     """Yield what needs a person. The owed work and the total come last, because a chat gets only the last lines."""
+    if not is_complete:
+        yield click.style(INCOMPLETE_LIST, fg="red", bold=True)
     for row in to_rows(document.get("incidents")):
         yield from format_incident(row, reach)
     undone, owed = to_rows(document.get("undone")), to_object(document.get("owed"))
@@ -133,29 +142,44 @@ def format_summary(account: AuditJson) -> Iterator[str]:
     """Yield the owed work and the totals of a period, for the end of a long report."""
     yield from _format_counts(to_object(account.get("owed")))
     older = "".join(f", and {each['count']:,} from before the period" for each in to_rows([account.get("older")]))
-    yield f"in all: {account['not_done']:,} not done{older}"
+    made_up = f"; later runs made up for {account['made_up']:,} more" if account.get("made_up") else ""
+    yield f"in all: {_count_open(account):,} not done{older}{made_up}"
+
+
+def _count_open(account: AuditJson) -> int:
+    """Return the occurrences that are not done, without those that a later run has made up for."""
+    return account["not_done"] - account.get("made_up", 0)
 
 
 def _format_verdict(account: AuditJson, *, is_complete: bool) -> str:
-    if account["not_done"]:
-        return f"{account['not_done']:,} not done"
+    finding = _name_finding(account)
+    if is_complete:
+        return finding or "All ok"
+    return f"{finding}, and the audit is incomplete" if finding else "The audit is incomplete"
+
+
+def _name_finding(account: AuditJson) -> str | None:
+    """Return what needs a person most, or None if all is done."""
+    if count := _count_open(account):
+        return f"{count:,} not done"
+    if count := account.get("on_repair_list", 0):  # such as a manual run, which is no occurrence
+        return f"{count:,} to repair"
     if account.get("older"):
         return "Older work is not done"
-    return "All ok" if is_complete else "The audit is incomplete"
+    return "Later runs made up for what is not done" if account["not_done"] else None
 
 
 def _format_totals(account: AuditJson) -> str:
     """Return how many occurrences were due, and the counts that are not in the verdict."""
-    too_old = sum(each["unknown"] for each in to_rows(account.get("jobs")) if has_outgrown_history(each))
-    if account.get("problems"):
-        too_old = 0  # Recent rows may be unread too.
+    too_old = count_too_old(account)
     has_dismissal = any(row.get("cause") == DISMISSED for row in to_rows(account.get("omitted")))
     skipped = f"{State.SKIPPED} or {State.DISMISSED}" if has_dismissal else State.SKIPPED
     counts = {
+        "made up for": account.get("made_up", 0),
         skipped: account["left_out"],
         f"{State.RUNNING} or {State.WAITING}": account["open"],
         State.MAY_HAVE_RUN: account["unknown"] - too_old,
-        "too old to check": too_old,
+        TOO_OLD: too_old,
     }
     others = (f"{count:,} {words}" for words, count in counts.items() if count)
     return ", ".join([f"{account['due']:,} due", f"{account['done']:,} {State.OK}", *others])
@@ -163,11 +187,24 @@ def _format_totals(account: AuditJson) -> str:
 
 def _format_gaps(gaps: Gaps) -> str:
     """Return the one line of a frequent job. It has no repair, because later runs do the work."""
+    name = click.style(_name(*gaps.key), fg="red", bold=True)
+    return f"{name}  {gaps.count:,} not done, {_describe_last(gaps)}; a later run makes up for that"
+
+
+def _format_made_up(jobs: Sequence[Gaps]) -> Iterator[str]:
+    """Yield a line for each of the first jobs, and one for the others. None of them needs a repair."""
+    if not jobs:
+        return
+    yield f"later runs made up for {sum(each.count for each in jobs):,}; `cronstable audit JOB` lists those of a job:"
+    for each in jobs[:MAX_MADE_UP]:
+        yield f"  {_name(*each.key)}  {each.count:,} not done, {_describe_last(each)}"
+    if others := jobs[MAX_MADE_UP:]:
+        yield f"  {format_count(len(others), 'more job')}  {sum(each.count for each in others):,} not done"
+
+
+def _describe_last(gaps: Gaps) -> str:
     last = gaps.series[-1]
-    name = click.style(_name(last["job"], last.get("node")), fg="red", bold=True)
-    when = format_time(last["last"], find_zone(last))
-    cause = sanitize(_describe_cause(last))
-    return f"{name}  {gaps.count:,} not done, last at {when}  {cause}; a later run makes up for that"
+    return f"last at {format_time(last['last'], find_zone(last))}  {sanitize(_describe_cause(last))}"
 
 
 def _format_counts(counts: Mapping[str, int]) -> list[str]:
@@ -231,7 +268,8 @@ def _describe_beginning(group: _Beginnings, zone: tzinfo | None) -> str:
 
 def _is_same_beginning(first: BeginningJson, other: BeginningJson) -> bool:
     distance = (read_time(other.get("begins")) or 0) - (read_time(first.get("begins")) or 0)
-    return first.get("text") == other.get("text") and distance <= (SAME_EDIT if first.get("reason") == "new" else 0)
+    tolerance = SAME_BEGINNING if first.get("reason") in ("new", "trimmed") else 0
+    return first.get("text") == other.get("text") and distance <= tolerance
 
 
 def _format_left_out(rows: Sequence[OmittedJson]) -> Iterator[str]:

@@ -18,6 +18,7 @@ from cronstable.model.printable import format_count
 from cronstable_builtin.answers.audit import AuditSeriesJson, ToRepairJson
 from cronstable_builtin.remote.client import to_object, to_rows
 from cronstable_builtin.remote.history.audit_text import (
+    INCOMPLETE_LIST,
     Reach,
     format_command,
     format_incident,
@@ -51,14 +52,18 @@ class _Rank(Struct, frozen=True, order=True):
     is_optional: bool  # the job does not need each occurrence
 
 
-def format_digest(document: ToRepairJson, reach: Reach, selection: Sequence[str] = ()) -> str:
+def format_digest(
+    document: ToRepairJson, reach: Reach, selection: Sequence[str] = (), *, is_complete: bool = True
+) -> str:
     """Return the total as a title, the causes before the jobs that they block, and the command for all of them.
 
     ``selection`` has the arguments that limit that command to the audited jobs.
     """
     count = document["to_repair"]
     entries = _list_entries(document, reach)
-    title = f"{count:,} to repair" if count else "The list of what to repair is incomplete"
+    title = f"{count:,} to repair" if is_complete else f"{count:,} to repair, and the list is incomplete"
+    if not count:
+        title = INCOMPLETE_LIST
     ending = _format_repair_all(entries, reach, selection) if count else []
     holes = [*format_repair_holes(document)]
     body = [*_join(entries), *holes, *format_owed(document)]

@@ -20,7 +20,15 @@ from cronstable_builtin.web.documents.jobs import name_zone
 from cronstable_builtin.web.documents.run_list_reach import estimate_reach
 from cronstable_builtin.web.documents.runs import describe_key, describe_row
 
-OUTCOMES: Final = ("success", "failure", "cancelled", "interrupted", "skipped", "missed", "running")
+_STORED_AS: Final = {
+    "success": Outcome.SUCCESS,
+    "failure": Outcome.FAILURE,
+    "cancelled": Outcome.CANCELLED,
+    "interrupted": Outcome.UNKNOWN,
+    "skipped": Outcome.SKIPPED,
+    "missed": Outcome.SKIPPED,
+}
+OUTCOMES: Final = (*_STORED_AS, "running")
 MAX_ESTIMATED_ROWS: Final = 10_000
 """An estimate runs on the event loop, and takes one step for each row of the page."""
 WIDENING: Final = 4
@@ -52,6 +60,11 @@ class RunFilter(Struct, frozen=True):
         """A row that has ended after this time was on a previous page."""
         return math.inf if self.before is None else self.before[0]
 
+    @property
+    def stored_outcomes(self) -> frozenset[Outcome]:
+        """The value of ``outcomes`` for ``Histories.read``."""
+        return frozenset(_STORED_AS[name] for name in self.outcomes if name != "running")
+
     def accepts(self, outcome: str, node: str | None, run_id: str, began: float, ended: float) -> bool:
         """Return True for a run that passes the filters. It need only overlap the period."""
         is_named = self.node in (None, node) and self.run_id in (None, run_id)
@@ -79,6 +92,8 @@ class RunFilter(Struct, frozen=True):
 
 def list_reaches(snapshot: HostSnapshot, names: Iterable[str], wanted: RunFilter, limit: int) -> list[int]:
     """Return how far back to read for a page. Each further time is for the case that the page is not full yet."""
+    if wanted.outcomes == {"running"}:
+        return []  # No stored row is running.
     if wanted.run_id is not None or limit > MAX_ESTIMATED_ROWS:
         return [wanted.first]
     until = min(snapshot.at, wanted.end, wanted.latest_finish)
@@ -159,6 +174,8 @@ class RunListDocument:
 
     def add_running(self, snapshot: HostSnapshot, names: Iterable[str]) -> None:
         """Take in the active runs of the named jobs. Only the first page has them."""
+        if self._wanted.outcomes == {"running"} and (note := get_coverage(snapshot).note):
+            self._problems[note] = None  # No read has asked the store or the other nodes.
         if self._wanted.before is not None:
             return
         for job in filter(None, map(snapshot.jobs.get, names)):

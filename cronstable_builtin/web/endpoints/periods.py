@@ -9,7 +9,7 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from functools import partial
 from itertools import pairwise
-from typing import Final
+from typing import Any, Final
 
 import anyio
 from aiohttp import web
@@ -92,24 +92,33 @@ class PeriodEndpoints:
         if len(names) * max(cells_per_job, each or 0) > MAX_CELLS:
             fail(400, f"that would be more than {MAX_CELLS} cells; name fewer jobs or cuts")
         snapshot = await self._context.refresh_runs()
-        document = AuditDocument(snapshot, AuditRequest(first, last, cuts, each))
+        document = AuditDocument(snapshot, names, AuditRequest(first, last, cuts, each))
         document.problems |= dict.fromkeys(_list_config_problems(request, snapshot))
-        await self._read(names, first, MAX_RUNS, document.add)
+        await self._read(request, names, first, MAX_RUNS, document.add)
         is_for_people = cuts is None and each is None
         year_ago = max(0, last - (MAX_DAYS - 1) * DAY)
         if is_for_people and "to" not in request.query and first > year_ago:
-            await self._read([*document.needing_each], year_ago, MAX_RUNS, partial(document.add_older, year_ago))
+            owing = await self._select_owing(document.needing_each, last)
+            await self._read(request, owing, year_ago, MAX_RUNS, partial(document.add_older, year_ago))
         if is_for_people and snapshot.run_logs is not None:
             document.undone.errors = await _read_errors(snapshot.run_logs, document.undone.list_failures())
         answer = await self._context.host.threads.run(document.describe, timeout=RENDER_TIMEOUT, lane="web")
         if parse_flag(request, "parents"):
-            await self._check_parents(snapshot, answer)
+            await self._check_parents(request, snapshot, answer)
         return await self._context.respond_from_thread(lambda: AuditJson(**answer, **unmatched))
 
-    async def _check_parents(self, snapshot: HostSnapshot, answer: AuditJson) -> None:
+    async def _select_owing(self, names: Collection[str], since: int) -> list[str]:
+        """Return the jobs that may have undone work. The node keeps a list of that, so the others need no read."""
+        host = self._context.host
+        if names and (histories := host.snapshot().histories) is not None:
+            await histories.refresh([*names], since=since)
+        snapshot = host.snapshot()
+        return [name for name in names if name in snapshot.undone or name in snapshot.unread_jobs]
+
+    async def _check_parents(self, request: web.Request, snapshot: HostSnapshot, answer: AuditJson) -> None:
         prepare = partial(ParentChecker, snapshot, answer["jobs"])
         checker = await self._context.host.threads.run(prepare, timeout=RENDER_TIMEOUT, lane="web")
-        await self._read(checker.to_read, 0, MAX_RUNS, checker.add)
+        await self._read(request, checker.to_read, 0, MAX_RUNS, checker.add)
 
     @get("/audit/to-repair", "List the work that needs a person", ToRepairJson, 400, 404, 504, query=_OF_REPAIRS)
     async def _get_to_repair(self, request: web.Request) -> web.Response:
@@ -136,21 +145,23 @@ class PeriodEndpoints:
     async def _read_to_repair(
         self, request: web.Request, each: int | None, confirms: tuple[int, int] | None = None
     ) -> tuple[ToRepairDocument, UnmatchedJson]:
-        """Read the newest row of each unsettled job, and then the whole history of each job that can owe work."""
+        """Read the newest row of each unsettled job, each listed job whole, and the period of each that can owe."""
         first, last = parse_period(request, self._context.wall, DAY)
         snapshot = await self._context.refresh_runs()
         names, unmatched = await self._select_with_removed(request, add_removed(snapshot))
+        since = first if confirms is None else 0  # A confirmation follows a restore, which may have lost any row.
         if snapshot.histories is not None:
-            await snapshot.histories.refresh(names)
+            await snapshot.histories.refresh(names, since=since)
             snapshot = self._context.host.snapshot()
         document = ToRepairDocument(snapshot, names, first, each, confirms)
         if confirms is not None and "from" in request.query:
             document.to_read |= dict.fromkeys(names)  # A job that has recovered may also have run in the period.
         document.problems |= dict.fromkeys(_list_config_problems(request, snapshot))
-        await self._read(names, since=last, limit=1, add=document.add_newest, only_unsettled=True)
+        await self._read(request, names, since=last, limit=1, add=document.add_newest, only_unsettled=True)
         # One of the other jobs shows whether the store and the other nodes answer.
-        await self._read([*document.unseen][:1], since=last, limit=1, add=document.add_newest)
-        await self._read([*document.to_read], since=0, limit=MAX_RUNS, add=document.add)
+        await self._read(request, [*document.unseen][:1], since=last, limit=1, add=document.add_newest)
+        await self._read(request, [*document.to_read], since=0, limit=MAX_RUNS, add=document.add)
+        await self._read(request, [*document.to_check], since=since, limit=MAX_RUNS, add=document.add)
         document.note_unread(names)
         return document, unmatched
 
@@ -185,19 +196,27 @@ class PeriodEndpoints:
         limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT)
         snapshot = await self._context.refresh_runs()
         names = _select_jobs(request, snapshot, snapshot.jobs)
+        read = partial(self._read, request, limit=MAX_RUNS, outcomes=wanted.stored_outcomes)
+        document = RunListDocument(snapshot, wanted, limit, wanted.first)
         with anyio.fail_after(READ_TIMEOUT):
             for since in list_reaches(snapshot, names, wanted, limit):
                 document = RunListDocument(snapshot, wanted, limit, since)
-                await self._read(names, since, MAX_RUNS, document.add)
+                await read(names, since, add=document.add)
                 earlier = document.take_deferred()
-                await self._read([*earlier], min(earlier.values(), default=0), MAX_RUNS, document.add)
+                await read([*earlier], min(earlier.values(), default=0), add=document.add)
                 if document.is_full:
                     break
         document.add_running(self._context.host.snapshot(), names)
         return await self._context.respond_from_thread(lambda: RunListJson(**document.describe(), **echo_tags(request)))
 
     async def _read(
-        self, names: Sequence[str], since: int, limit: int, add: Callable[[Sequence[JobHistory]], None], **keys: bool
+        self,
+        request: web.Request,
+        names: Sequence[str],
+        since: int,
+        limit: int,
+        add: Callable[[Sequence[JobHistory]], None],
+        **keys: Any,
     ) -> None:
         """Pass the histories to ``add``, which runs in a thread. ``keys`` are for ``Histories.read``."""
         host = self._context.host
@@ -206,6 +225,8 @@ class PeriodEndpoints:
         with anyio.fail_after(READ_TIMEOUT):
             for start in range(0, len(names), JOBS_PER_READ):
                 async with self._reads:
+                    if request.transport is None:  # aiohttp does not cancel the handler of a closed connection.
+                        fail(408, "the client has closed the connection")
                     if found := await histories.read(names[start : start + JOBS_PER_READ], since, limit, **keys):
                         await host.threads.run(partial(add, found), timeout=RENDER_TIMEOUT, lane="web")
 

@@ -53,9 +53,9 @@ class LimitedHistories(LimitingProxy):
         """Return the histories of those ``jobs`` that are the token's."""
         return await self._whole.read(self._limit.select(jobs), *rest, **keys)
 
-    async def refresh(self, jobs: Sequence[str] = ()) -> None:
+    async def refresh(self, jobs: Sequence[str] = (), *, since: int = 0) -> None:
         """Have only the token's jobs read again."""
-        await self._whole.refresh(self._limit.select(jobs))
+        await self._whole.refresh(self._limit.select(jobs), since=since)
 
     async def list_removed(self) -> Sequence[str]:
         """Return the token's removed jobs."""

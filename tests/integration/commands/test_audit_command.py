@@ -71,9 +71,9 @@ def send(daemon, tmp_path, capsys):
 
 
 def test_the_printed_repairs_do_the_undone_work_once(send, tmp_path):
-    code, text = send("audit --since 7d URL")
+    code, text = send(f"audit {shlex.join(PAST)} --since 7d URL")
     assert code == 1
-    assert text.splitlines()[0].startswith("9 not done: 18 due, 8 ok, 1 skipped")
+    assert text.splitlines()[0].startswith("2 not done: 18 due, 8 ok, 7 made up for, 1 skipped")
     assert f"invoice  {format_night(1)}  failed: exit 3; blocks charge\n    cronstable rerun invoice " in text
     assert f"charge   {format_night(1)}  blocked: invoice failed; the repair of invoice also repairs it\n" in text
     assert f"{format_night(3)} to {format_night(4)} (2 occurrences)  missed: no daemon was running" in text

@@ -284,7 +284,8 @@ BEGINS = "2026-01-01T05:07:00+00:00"
         ({}, "may have run at 2026-01-01 02:00 UTC: no run or skip is recorded."),
         (
             {"history": {"reason": "trimmed", "begins": BEGINS, "text": "no older rows are kept"}},
-            "may have run at 2026-01-01 02:00 UTC: its history begins at 2026-01-01 05:07 UTC; no older rows are kept.",
+            "for 2026-01-01 02:00 UTC is too old to check: its history begins at 2026-01-01 05:07 UTC; "
+            "no older rows are kept.",
         ),
         (
             {"history": {"reason": "new", "begins": BEGINS, "text": "the job is new"}},

@@ -154,12 +154,15 @@ async def test_the_gaps_of_a_frequent_job_get_one_line_and_no_backfill():
             await node.stop()
             await fleet.wait_until(start)
             node = await fleet.start("a", wait=20)
-        said = await type_in(node, "audit")
+        said = await type_in(node, "audit invoice charge hourly")
         assert said.text.count("invoice  6 not done, last at 2027-01-15 08:08 UTC  missed: ") == 1, said.text
         assert (said.code, [each.split()[:2] for each in said.commands]) == (
             1,
             [["rerun", "invoice"], ["rerun", "hourly"]],
         )
+        said = await type_in(node, "audit")
+        assert said.text.count("\ninvoice  3 not done, last at 2027-01-15 08:08 UTC  missed: ") == 1, said.text
+        assert [each.split()[:2] for each in said.commands] == [["rerun", "hourly"]]
 
 
 @virtual

@@ -119,7 +119,7 @@ async def test_a_restart_without_a_store_can_hide_a_failure_until_the_next_run()
     async with running("alone without a store", *jobs, failures={("backup", 0)}) as (fleet, _):
         await fleet.wait_until(50)
         audit = await type_in(await deploy(fleet, jobs, "restart"), "audit --to-repair")
-        assert (audit.code, audit.text.partition(":")[0]) == (3, "backup")
+        assert (audit.code, audit.text.partition(":")[0]) == (3, "The list of what to repair is incomplete\nbackup")
 
 
 @pytest.mark.parametrize(("edit", "days"), [({}, 800), ({"enabled": False}, 300), ({"name": "collect"}, 300)])

@@ -8,13 +8,13 @@ import anyio
 import pytest
 
 from cronstable.api import Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
-from cronstable.builtin.memory_state import MemoryStateStore
 from cronstable.engine.state.rules.records import encode_run
 from cronstable_builtin.audit.histories import ClusterHistories
 from cronstable_builtin.web.endpoints import periods
 from tests.audits import ask
 from tests.daemons import DUE, Fleet, virtual
 from tests.scenarios.audit.cluster import SETUPS, deploy, job, running
+from tests.scenarios.audit.row_counts import count_rows
 
 HOUR = 3600
 MAX_PAGES = 15
@@ -42,19 +42,6 @@ async def hourly_site(jobs, rows):
                 outcome = Outcome.FAILURE if (n, hours) == (0, 1) else Outcome.SUCCESS
                 store(fleet, f"j{n}", DUE - hours * HOUR + n % 50 * 60, outcome=outcome)
         yield await fleet.start(wait=5)
-
-
-async def count_rows(node, path, query=()):
-    """Return an answer, and the number of history rows that the store has returned for it."""
-    counts, read = [], MemoryStateStore.read
-
-    async def counting(self, stream, **keys):
-        found = await read(self, stream, **keys)
-        counts.append(len(found) * stream.startswith("runs/"))
-        return found
-
-    with patch.object(MemoryStateStore, "read", counting):
-        return await ask(node, path, query), sum(counts)
 
 
 @pytest.mark.slow

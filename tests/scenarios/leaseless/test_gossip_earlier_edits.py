@@ -30,6 +30,7 @@ EDITS = {
     "moved": [OTHER, CHARGE | {"schedule": "30 8 * * *"}],
 }
 FAILED = "2027-01-15T08:00:01+00:00"
+INCOMPLETE = "1 not done, and the audit is incomplete: 4 due, 0 ok, 3 may have run"
 
 
 def make_world(*jobs):
@@ -121,7 +122,7 @@ async def test_a_new_member_counts_the_times_before_an_edit_as_the_others_do(kin
         await edit(world, EDITS[kind])
         await restart_together(world)
         for result in await ask_each(world, f"audit {'bill' if kind == 'renamed' else 'charge'}"):
-            assert "1 not done: 4 due, 0 ok, 3 may have run" in result.text, result.text
+            assert INCOMPLETE in result.text, result.text
 
 
 @pytest.mark.parametrize(("kind", "change"), [("none", reinstall_all), ("moved", replace_all)])
@@ -133,7 +134,7 @@ async def test_the_old_times_stay_unknown_when_no_first_member_is_left(kind, cha
         await change(world, None)
         await restart_together(world)
         for result in await ask_each(world, "audit charge"):
-            assert "1 not done: 4 due, 0 ok, 3 may have run" in result.text, result.text
+            assert INCOMPLETE in result.text, result.text
         result = await type_in(world.nodes[-1], "rerun charge --scheduled-at 2027-01-15T08:00:02Z --dry-run")
         assert "may have run" in result.text, result.text
 

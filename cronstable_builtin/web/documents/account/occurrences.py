@@ -20,6 +20,13 @@ def describe_occurrences(history: JobHistory, first: int, last: int, limit: int)
     return [found[at] for at in sorted(found)[:limit]]
 
 
+def explain(history: JobHistory, series: Series) -> str:
+    """Return the text of a series. After a failed read, a time without a row need not be an old one."""
+    if history.problems and series.cause == "no-history":
+        return "may have run: the history cannot be read"
+    return series.text
+
+
 def _find_date(history: JobHistory, series: Series) -> str:
     if series.row is not None and series.row.key.scheduled_date:
         return series.row.key.scheduled_date
@@ -33,7 +40,7 @@ def _describe(history: JobHistory, series: Series) -> AuditOccurrenceJson:
         "scheduled_date": _find_date(history, series),
         "standing": series.standing.value,
         "cause": str(series.cause),
-        "text": series.text,
+        "text": explain(history, series),
         "may_have_run": series.may_have_run and series.standing is not Standing.OPEN,
         "dismissed": series.is_dismissed,
     }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from fnmatch import fnmatchcase
 from itertools import groupby, product
 from typing import Final, Literal, TypeAlias, get_args
@@ -21,7 +21,8 @@ from cronstable_builtin.answers.audit import (
     BeginningJson,
     OmittedJson,
 )
-from cronstable_builtin.web.documents.account.occurrences import describe_occurrences
+from cronstable_builtin.web.documents.account.occurrences import describe_occurrences, explain
+from cronstable_builtin.web.documents.account.open_work import OpenWork
 from cronstable_builtin.web.documents.account.undone import (
     SERIES_PER_JOB,
     UndoneWorkDocument,
@@ -33,11 +34,12 @@ from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.documents.jobs import name_zone
 from cronstable_builtin.web.documents.planning import is_due_at
 
-_CellCount: TypeAlias = Literal["due", "done", "left_out", "not_done", "open", "unknown", "repaired"]
+_CellCount: TypeAlias = Literal["due", "done", "left_out", "not_done", "open", "unknown", "repaired", "made_up"]
 _CELL_COUNTS: Final[tuple[_CellCount, ...]] = get_args(_CellCount)
 _RANKS: Final = {standing: rank for rank, standing in enumerate(Standing)}
 _WEEK: Final = 7 * 86_400
 _HOURS_OF_A_WEEK: Final = 7 * 24
+_NO_HISTORY: Final = "no-history"
 _UNKNOWN_DATES: Final = "unknown-dates"
 _BEGINNINGS: Final = {
     "trimmed": "no older rows are kept",
@@ -65,7 +67,7 @@ class AuditDocument:
     Only the constructor may ask the snapshot's live services, because the other methods run in a worker thread.
     """
 
-    def __init__(self, snapshot: HostSnapshot, request: AuditRequest) -> None:
+    def __init__(self, snapshot: HostSnapshot, names: Iterable[str], request: AuditRequest) -> None:
         self._snapshot = snapshot
         self._request = request
         self._counts: Counter[Standing] = Counter()
@@ -73,6 +75,7 @@ class AuditDocument:
         self._left_out: list[OmittedJson] = []
         self._older: list[Series] = []
         self._repairs = RepairList(make_judge(snapshot))
+        self._open_work = OpenWork(snapshot, names)
         self.problems: dict[str, None] = {}
         self.undone = UndoneWorkDocument(snapshot)
         self.needing_each: dict[str, None] = {}
@@ -81,24 +84,25 @@ class AuditDocument:
     def add(self, histories: Sequence[JobHistory]) -> None:
         """Judge the histories of some jobs."""
         for history in histories:
-            found = history.judge(self._request.first, self._request.last)
+            found = self._open_work.judge(history, self._request.first, self._request.last)
             self.problems |= dict.fromkeys(history.problems)
             if history.has_needed_each:
                 self.needing_each[history.job.name] = None
             if found or not history.is_removed:
                 self._counts += _count(found)
                 undone = [each for each in found if each.standing is Standing.NOT_DONE]
-                shown = self.undone.add(history, undone)
+                made_up = self._open_work.select_made_up(history, undone)
+                shown = self.undone.add(history, undone, made_up)
                 self._repairs.add(history, shown)
                 self._left_out += _describe_left_out(history, found)
-                self._jobs.append(self._describe_job(history, found))
+                self._jobs.append(self._describe_job(history, found, made_up))
 
     def add_older(self, since: int, histories: Sequence[JobHistory]) -> None:
         """Find what is owed between ``since`` and the period."""
         for history in histories:
             self._older += history.list_needed(since, self._request.first - 1, self._request.last)
 
-    def _describe_job(self, history: JobHistory, found: Sequence[Series]) -> AuditJobJson:
+    def _describe_job(self, history: JobHistory, found: Sequence[Series], made_up: Sequence[Series]) -> AuditJobJson:
         job = history.job
         request = self._request
         entry: AuditJobJson = {
@@ -111,11 +115,13 @@ class AuditDocument:
         }
         if history.is_removed:
             entry["removed"] = True
+        if made_up:
+            entry["made_up"] = sum(each.count for each in made_up)
         gaps = [each for each in found if each.standing in (Standing.NOT_DONE, Standing.UNKNOWN)]
         if gaps and _is_frequent(history, gaps):
             entry["frequent"] = True
         if request.cuts is not None:
-            entry["cells"] = _describe_cells(history.judge(request.first, request.last, request.cuts), request.cuts)
+            entry["cells"] = self._describe_cells(history, request.cuts)
             if (revised := _find_revision(history, request.first)) is not None:
                 entry["revised_at"] = format_time(revised)
         if request.each is not None:
@@ -123,6 +129,13 @@ class AuditDocument:
             entry["added_at"] = format_time(history.added_at or None)
             entry["joined_at"] = format_time(history.joined_at or None)
         return entry
+
+    def _describe_cells(self, history: JobHistory, cuts: Sequence[int]) -> list[AuditCellJson]:
+        """Return a cell for each part between two ``cuts`` that has occurrences."""
+        found = self._open_work.judge(history, self._request.first, self._request.last, cuts)
+        made_up = {each.first for each in self._open_work.select_made_up(history, found)}
+        groups = groupby(found, key=lambda each: bisect_right(cuts, each.first))
+        return [_describe_cell(history, index, [*inside], made_up) for index, inside in groups]
 
     def describe(self) -> AuditJson:
         """Return the body of the response."""
@@ -136,6 +149,10 @@ class AuditDocument:
             "omitted": sorted(self._left_out, key=lambda each: each["first"]),
             "jobs": self._jobs,
         }
+        if made_up := sum(each.get("made_up", 0) for each in self._jobs):
+            document["made_up"] = made_up
+        if listed := self._open_work.count_between(self._request.first, self._request.last):
+            document["on_repair_list"] = listed
         if self._older:
             first = format_time(min(each.first for each in self._older))
             document["older"] = {"count": sum(each.count for each in self._older), "first": first}
@@ -176,6 +193,9 @@ def describe_beginning(
     ``found`` has the judged series of the period from ``first`` to ``last``.
     """
     unknown = [each for each in found if each.standing is Standing.UNKNOWN]
+    if found and found[-1].cause == _NO_HISTORY:  # The rows may begin long after the period.
+        following = history.judge(last + 1, int(snapshot.at))[:1]
+        unknown += (each for each in following if each.cause == _NO_HISTORY)
     return _explain_unknown(snapshot, history, unknown) or _explain_not_due(history, first, last)
 
 
@@ -311,22 +331,22 @@ def _describe_counts(counts: Counter[Standing]) -> AuditCountsJson:
     }
 
 
-def _describe_cells(found: Sequence[Series], cuts: Sequence[int]) -> list[AuditCellJson]:
-    """Return a cell for each part between two ``cuts`` that has occurrences. Counts of 0 are left out."""
-    cells = []
-    for index, group in groupby(found, key=lambda each: bisect_right(cuts, each.first)):
-        inside = list(group)
-        worst = max(inside, key=lambda each: (_RANKS[each.standing], each.is_repaired, each.last))
-        cell: AuditCellJson = {
-            "index": index,
-            "standing": worst.standing.value,
-            "scheduled_at": format_time(worst.last),
-            **describe_cause(worst),
-            **_describe_counts(_count(inside)),
-            "repaired": sum(each.count for each in inside if each.is_repaired),
-        }
-        for name in _CELL_COUNTS:
-            if not cell[name]:
-                cell.pop(name)
-        cells.append(cell)
-    return cells
+def _describe_cell(history: JobHistory, index: int, inside: Sequence[Series], made_up: Container[int]) -> AuditCellJson:
+    """Leave out the counts of 0. ``made_up`` has the first time of each series that a later run has made up for."""
+    worst = max(
+        inside, key=lambda each: (_RANKS[each.standing], each.first not in made_up, each.is_repaired, each.last)
+    )
+    cell: AuditCellJson = {
+        "index": index,
+        "standing": worst.standing.value,
+        "scheduled_at": format_time(worst.last),
+        **describe_cause(worst),
+        "text": explain(history, worst),
+        **_describe_counts(_count(inside)),
+        "repaired": sum(each.count for each in inside if each.is_repaired),
+        "made_up": sum(each.count for each in inside if each.first in made_up),
+    }
+    for name in _CELL_COUNTS:
+        if not cell[name]:
+            cell.pop(name)
+    return cell

@@ -49,6 +49,8 @@ class ToRepairDocument:
         self.undone = UndoneWorkDocument(snapshot)
         self.to_read = dict.fromkeys(self._repairs.list_jobs())
         """The jobs whose whole history ``add`` needs."""
+        self.to_check: dict[str, None] = {}
+        """The other jobs that can owe work. ``add`` needs them from ``first`` on, to notice a short history."""
         self.unseen = {name: None for name in names if name in snapshot.jobs}
         """The configured jobs that ``add_newest`` has not got."""
 
@@ -56,10 +58,11 @@ class ToRepairDocument:
         """Find the jobs that can owe work, and those whose last result a restart has lost."""
         for history in histories:
             self.problems |= dict.fromkeys(history.problems)
-            self.unseen.pop(history.job.name, None)
+            name = history.job.name
+            self.unseen.pop(name, None)
             is_lost_by_restart = history.origin == "restart" and not history.rows
-            if history.has_needed_each or is_lost_by_restart:
-                self.to_read[history.job.name] = None
+            if name not in self.to_read and (history.has_needed_each or is_lost_by_restart):
+                self.to_check[name] = None
 
     def add(self, histories: Sequence[JobHistory]) -> None:
         """Find the repairs of some jobs."""

@@ -44,12 +44,19 @@ class UndoneWorkDocument:
                 self._silent_since[member.name] = member.last_contact
         self._failures: list[RunRecord] = []
         self._shown_from: dict[tuple[str, str | None], int] = {}  # by job and node, if older series are left out
+        self._made_up: set[tuple[str, str | None, int]] = set()  # the job, the node and the first time of such series
+        self._made_up_runs: set[str] = set()
         self._owed: Counter[str] = Counter()
         self.errors: dict[str, str] = {}
         """The error lines of some failures, by run id."""
 
-    def add(self, history: JobHistory, undone: Sequence[Series]) -> Sequence[Series]:
-        """Count the series of one history, which are oldest first. Return the newest series, which are shown."""
+    def add(self, history: JobHistory, undone: Sequence[Series], made_up: Sequence[Series] = ()) -> Sequence[Series]:
+        """Count the series of one history, which are oldest first. Return the newest series, which are shown.
+
+        ``made_up`` has those of them that a later run has made up for.
+        """
+        self._made_up.update((history.job.name, history.node, each.first) for each in made_up)
+        self._made_up_runs.update(each.row.key.run_id for each in made_up if each.row)
         shown = undone[-SERIES_PER_JOB:]
         self._owed[history.job.name] += sum(each.count for each in undone if history.is_needed(each))
         for series in shown:
@@ -71,8 +78,8 @@ class UndoneWorkDocument:
         return f"may have run: {lost} went silent at {format_time(int(silent[lost]))}"
 
     def list_failures(self) -> list[RunRecord]:
-        """Return the rows of the failures that the document names, newest first."""
-        return sorted(self._failures, key=lambda row: -row.order)
+        """Return the rows of the failures that the document names: the open ones first, and of those the newest."""
+        return sorted(self._failures, key=lambda row: (row.key.run_id in self._made_up_runs, -row.order))
 
     def describe(self, entries: Sequence[RepairEntry]) -> UndoneWorkJson:
         """Return the fields ``undone``, ``owed`` and ``truncated``."""
@@ -88,6 +95,8 @@ class UndoneWorkDocument:
             item["blocks"] = _list_blocked(each, children.get(each.job.name, ()))
             if error := self.errors.get(str(item["run_id"])):
                 item["error"] = error
+            if (each.job.name, each.node, each.series.first) in self._made_up:
+                item["made_up"] = True
             undone.append(item)
         fields: UndoneWorkJson = {"undone": undone}
         owed = {name: count for name, count in self._owed.items() if count}

@@ -2,12 +2,13 @@
 // After the first request, it fetches only the end of the period. The node says if an earlier time has got a new row.
 
 import { now } from "../format.js";
+import { countOpen } from "./cells.js";
 import { auditPath } from "./periods.js";
 
 /** The standings of GET /audit, from the best to the worst. */
 export const STANDINGS = ["done", "left_out", "open", "unknown", "not_done"];
 
-const COUNTS = ["due", "repaired", ...STANDINGS];
+const COUNTS = ["due", "repaired", "made_up", "too_old", ...STANDINGS];
 const MAX_JOBS_PER_REQUEST = 50;
 const MAX_QUERY_LENGTH = 5_000; // the node takes a request line of 8 KiB
 const TIMEOUT_MS = 60_000;
@@ -89,9 +90,11 @@ export class Accounts {
     const { jobs: entries, problems } = await this.#api.get(path, AbortSignal.timeout(TIMEOUT_MS));
     for (const job of jobs) {
       const [old, own] = [this.#accounts.get(job.name), entries.filter((entry) => entry.name === job.name)];
-      const pieces = first < end ? listPieces(own, [first, ...cuts], edges) : [];
+      const pieces = first < end ? listPieces(own, [first, ...cuts], edges, problems) : [];
       const open = pieces.filter((piece) => piece.open).map((piece) => piece.start);
-      const next = problems.length ? first : Math.min(cut, ...open);
+      // The job's next success makes up for these. If it needs each occurrence, only a repair changes them.
+      const failed = job.undone ? [] : pieces.filter(countOpen).map((piece) => piece.start);
+      const next = problems.length ? first : Math.min(cut, ...open, ...failed);
       const isWhole = first === edges[0];
       const kept = isWhole ? [] : old.settled;
       const cells = mergeCells([...kept, ...pieces]);
@@ -151,19 +154,29 @@ function addCounts(parts) {
 }
 
 /** Return the node's cells for a job. Each gets its `start`, and the `index` of the timeline's cell that holds it. */
-function listPieces(entries, starts, edges) {
-  return entries.flatMap(({ node, cells }) =>
-    cells.map((cell) => {
+function listPieces(entries, starts, edges, problems) {
+  return entries.flatMap((entry) => {
+    const isTrimmed = !problems.length && hasOnlyOldHoles(entry); // after a failed read, recent rows may be unknown too
+    return entry.cells.map((cell) => {
       const start = starts[cell.index];
-      return { ...cell, node, start, index: edges.findLastIndex((edge) => edge <= start) };
-    }),
-  );
+      const index = edges.findLastIndex((edge) => edge <= start);
+      return { ...cell, node: entry.node, start, index, too_old: isTrimmed ? cell.unknown : 0 };
+    });
+  });
+}
+
+/** Return true if a job's unknown occurrences are older than its rows. `cronstable audit` has the same rule. */
+function hasOnlyOldHoles({ history, frequent, unknown, due }) {
+  if (history?.reason === "trimmed") return true;
+  return Boolean(frequent) && unknown < due && (!history || history.reason === "edited");
 }
 
 /** Combine the pieces of each cell, which are of different times or nodes. The worst and latest stands for all. */
 function mergeCells(pieces) {
   const rank = (piece) => 2 * STANDINGS.indexOf(piece.standing) + (piece.standing === "done" && piece.repaired > 0);
-  const compare = (a, b) => rank(a) - rank(b) || Date.parse(a.scheduled_at) - Date.parse(b.scheduled_at);
+  const isOpen = (piece) => countOpen(piece) > 0;
+  const compare = (a, b) =>
+    rank(a) - rank(b) || isOpen(a) - isOpen(b) || Date.parse(a.scheduled_at) - Date.parse(b.scheduled_at);
   const cells = new Map();
   for (const piece of pieces) {
     const other = cells.get(piece.index);

@@ -12,9 +12,10 @@ const FATES = {
   interrupted: ["unknown", "interrupted or may have run"],
   missed: ["alert", "missed"],
   blocked: ["blocked", "blocked"],
+  recovered: ["failed", "made up for by a later run"],
   open: ["waiting", "running or waiting"],
   spared: ["off", "skipped or dismissed"],
-  unknown: [null, "not known"],
+  unknown: [null, "too old to check, or not known"],
   none: [null, "nothing due"],
 };
 const BY_STANDING = { done: "done", left_out: "spared", open: "open", unknown: "unknown" };
@@ -27,11 +28,13 @@ const BY_CAUSE = {
   "not-admitted": "blocked",
 };
 const WORDS = {
+  not_done: "not done",
   done: "ok",
+  made_up: "made up for",
   left_out: "skipped or dismissed",
   open: "running or waiting",
   unknown: "may have run",
-  not_done: "not done",
+  too_old: "too old to check",
 };
 const MONTHS = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
@@ -65,10 +68,25 @@ export function listChains(jobs) {
   return chains;
 }
 
-/** Return the counts that are not 0 as [standing, text], such as ["done", "1,199 ok"]. */
+/** Return the occurrences that are not done, without those that a later run has made up for. */
+export function countOpen({ not_done: notDone = 0, made_up: madeUp = 0 }) {
+  return notDone - madeUp;
+}
+
+/** Return the counts that are not 0 as [name, text], such as ["done", "1,199 ok"]. Each occurrence counts once. */
 export function listCounts(counts) {
-  const found = Object.entries(WORDS).filter(([standing]) => counts[standing]);
-  return found.map(([standing, words]) => [standing, `${counts[standing].toLocaleString("en")} ${words}`]);
+  const parts = { ...counts, not_done: countOpen(counts), unknown: (counts.unknown ?? 0) - (counts.too_old ?? 0) };
+  const found = Object.entries(WORDS).filter(([name]) => parts[name]);
+  return found.map(([name, words]) => [name, `${parts[name].toLocaleString("en")} ${words}`]);
+}
+
+/** Return the look of a cell, and how many of its occurrences are like that. */
+function chooseFate(cell) {
+  // Work that was left out on purpose is no trouble, so it does not hide the successes beside it.
+  const shown = cell.standing === "left_out" && cell.done ? "done" : cell.standing;
+  if (shown === "done" && cell.repaired) return ["repaired", cell.done];
+  if (shown !== "not_done") return [BY_STANDING[shown], cell[shown]];
+  return countOpen(cell) ? [BY_CAUSE[cell.cause] ?? "missed", countOpen(cell)] : ["recovered", cell.made_up];
 }
 
 /** Render the cell at `index` of a job's `account`, which is undefined while it loads. The cell begins at `start`. */
@@ -83,18 +101,17 @@ export function renderCell(account, index, start) {
     const label = doubt || "nothing due";
     return h("div", { ...props, class: `fate f-${isUnknown ? "unknown" : "none"}`, "aria-label": label, title: label });
   }
-  const { standing, cause, due, node, text, scheduled_at: at } = cell;
-  // Work that was left out on purpose is no trouble, so it does not hide the successes beside it.
-  const shown = standing === "left_out" && cell.done ? "done" : standing;
-  const fate = shown === "done" && cell.repaired ? "repaired" : (BY_STANDING[shown] ?? BY_CAUSE[cause] ?? "missed");
+  const { due, node, text, scheduled_at: at } = cell;
+  const [fate, count] = chooseFate(cell);
   const counts = listCounts(cell).map(([, words]) => words);
   const lines = [`${formatTime(at)}${node ? ` on ${node}` : ""}: ${text}`, due > 1 && counts.join(", ")];
   if (cell.repaired) lines.push(due > 1 ? `${cell.repaired} after a repair` : "after a repair");
+  if (fate === "recovered" && due === 1) lines.push("a later run made up for it");
   // The node counts no occurrence from before its restart, although some may have been due.
   const isPartial = fate === "done" && isUnknown && history.reason === "restart";
   const label = [...lines, isPartial && doubt].filter(Boolean).join("\n");
   const data = { at, run: cell.run_id ?? "", ...(isPartial && { partial: "" }) };
-  const share = cell[shown] < due ? `${cell[shown]} of ${due}` : `${due}×`;
+  const share = count < due ? `${count} of ${due}` : `${due}×`;
   const [icon] = FATES[fate];
   return h(
     "div",

@@ -7,6 +7,7 @@ import { VirtualList } from "../rows.js";
 import { createMatcher } from "../search.js";
 import { Accounts } from "./accounts.js";
 import {
+  countOpen,
   formatDate,
   listChains,
   listCounts,
@@ -150,6 +151,9 @@ export class TimelineView {
     const matches = createMatcher(options.pattern.trim());
     const chains = listChains(this.#model.listTagged().filter((job) => !job.removed));
     this.#chains = chains.map((chain) => chain.filter(({ job }) => matches(job.name)));
+    // With many jobs, most accounts are never read. The list of jobs already says which of them need a person.
+    const needsPerson = (chain) => chain.some(({ job }) => job.to_repair > 0);
+    this.#chains.sort((a, b) => needsPerson(b) - needsPerson(a));
     this.#matching = this.#chains.flat().map(({ job }) => job);
     this.grid.style.setProperty("--columns", edges.length - 1);
     this.grid.classList.toggle("roomy", options.kind === "week");
@@ -237,7 +241,7 @@ export class TimelineView {
   #draw() {
     const totals = this.#accounts.sum(this.#matching);
     const isComplete = totals.loaded === this.#matching.length;
-    const isUndone = ({ job }) => this.#accounts.get(job.name)?.not_done > 0;
+    const isUndone = ({ job }) => countOpen(this.#accounts.get(job.name) ?? {}) > 0;
     // The order changes once per period, and never under the user's focus.
     if (isComplete && !this.#isSorted && !this.body.contains(document.activeElement)) {
       this.#chains.sort((a, b) => b.some(isUndone) - a.some(isUndone));
@@ -257,15 +261,20 @@ export class TimelineView {
   }
 
   #explainEmptyGrid() {
-    if (this.#matching.length) return "No occurrence of this period is listed as not done.";
+    if (this.#matching.length) {
+      const { made_up: madeUp } = this.#accounts.sum(this.#matching);
+      return madeUp
+        ? "Later runs made up for all that is not done."
+        : "No occurrence of this period is listed as not done.";
+    }
     return this.#model.jobs.size ? "No matching jobs." : "This node has no jobs yet.";
   }
 
   #drawTotals(totals, isComplete) {
     const all = this.#matching.length.toLocaleString("en");
-    const counts = listCounts(totals).map(([standing, text], index) => [
+    const counts = listCounts(totals).map(([name, text], index) => [
       index ? ", " : ": ",
-      h("span", { class: standing === "not_done" && "error" }, text),
+      h("span", { class: name === "not_done" && "error" }, text),
     ]);
     const scope = isComplete ? null : h("span", { class: "dim" }, ` (${totals.loaded} of ${all} jobs read)`);
     const text = totals.loaded ? [h("b", {}, `${totals.due.toLocaleString("en")} due`), counts, scope] : null;
