@@ -1,11 +1,9 @@
-"""Measures an audit of one week, and the list to repair, on a follower of three nodes on PostgreSQL."""
+"""Measures an audit of one week on a follower of three nodes on PostgreSQL."""
 
 from __future__ import annotations
 
 import json
 import logging
-import re
-import statistics
 import subprocess
 import time
 from collections.abc import Iterator
@@ -21,7 +19,6 @@ from cronstable.api import ConfiguredStore, Outcome, RunKey, RunRecord
 from cronstable.engine.state.rules.records import encode, encode_run
 
 COLUMNS = ("Occurrences", "Command (s)", "CPU of the node (s)", "CPU of PostgreSQL (s)", "CPU of the command (s)")
-REPAIR_COLUMNS = ("To repair", "Node's CPU for status (ms)", "For the list (ms)", "Ratio")
 HOUR, DAY = 3600, 86_400
 DAYS_KEPT = 14
 """Twice the period, so that the audit has older rows to leave unread."""
@@ -88,22 +85,6 @@ def measure(case: Case) -> tuple[float, ...]:
     """Return the occurrences of the week, and the time of the first ``cronstable audit``."""
     with run_follower(case) as (node, postgres):
         return time_command(case, node, postgres)
-
-
-def measure_to_repair(case: Case) -> tuple[float, ...]:
-    """Return the figures of ``REPAIR_COLUMNS``. The two commands take turns."""
-
-    def run(*words: str) -> tuple[float, str]:
-        before, command = node.read_cpu_seconds(), [case.program, *words, "--url", f"http://127.0.0.1:{node.port}"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=case.timeout, check=False)
-        return 1000 * (node.read_cpu_seconds() - before), done.stdout
-
-    with run_follower(case) as (node, _):
-        rounds = [(run("status"), run("audit", "--to-repair")) for _ in range(5)]
-    if (listed := re.search(r"^(\d+) to repair", rounds[-1][1][1], re.MULTILINE)) is None:
-        raise MeasurementFailed(f"no list: {rounds[-1][1][1][-200:]}")
-    status, listing = (statistics.median(cpu for cpu, _ in calls) for calls in zip(*rounds, strict=True))
-    return int(listed[1]), status, listing, listing / status
 
 
 def time_command(case: Case, node: Daemon, postgres: psutil.Process) -> tuple[float, ...]:

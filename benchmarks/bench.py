@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+import aged_site
 import audit
 import burst
 import failover
@@ -38,6 +39,8 @@ from harness import Case, MeasurementFailed
 
 SCENARIOS = (
     "site",
+    "aged",
+    "aged-run-all",
     "timeline",
     "user",
     *burst.STORES,
@@ -53,7 +56,6 @@ SCENARIOS = (
     "calendars",
     "idle",
     "audit",
-    "to-repair",
     "repair",
     *once.STORES,
     *failover.BACKENDS,
@@ -63,9 +65,10 @@ LONG = ("memory",)
 """The scenarios that run only if they are named."""
 USUAL = {
     "site": (usual_site.COLUMNS, usual_site.measure, (100,)),
+    "aged": (aged_site.COLUMNS, aged_site.measure, (1000,)),
+    "aged-run-all": (aged_site.COLUMNS, partial(aged_site.measure, run_all=True), (1000,)),
     "timeline": (timeline.COLUMNS, timeline.measure, (100,)),
     "user": (users.COLUMNS, users.measure, (50,)),
-    "to-repair": (audit.REPAIR_COLUMNS, audit.measure_to_repair, (1000,)),
     "memory": (memory.COLUMNS, memory.measure, (100,)),
 }
 """The scenarios with usual jobs on PostgreSQL, and the arguments of their ``Scenario``."""

@@ -40,6 +40,14 @@ def test_missed_and_duplicate_runs_are_counted_separately(monkeypatch, runs, mis
 
 
 @pytest.mark.slow
+def test_an_aged_site_has_a_full_history():
+    done = run_bench("aged")
+    if "Skipped" in done.stdout:
+        pytest.skip(done.stdout.splitlines()[-1])
+    assert re.search(r"^\| 3 \| 3,0\d\d( \| [\d.,]+){12} \|$", done.stdout, re.MULTILINE), done.stdout + done.stderr
+
+
+@pytest.mark.slow
 def test_a_runner_is_compared_with_a_bare_loop():
     done = run_bench("http", "--bursts", "1")
     assert re.search(r"^\| 3( \| [\d.,]+){8} \|$", done.stdout, re.MULTILINE), done.stdout + done.stderr
