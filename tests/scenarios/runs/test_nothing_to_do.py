@@ -348,6 +348,17 @@ async def test_a_backfill_goes_on_and_leaves_the_children_out():
 
 
 @virtual
+async def test_a_backfill_does_the_work_that_has_arrived_later():
+    async with make_site(Guide, [IDLE, IDLE, 0], FAMILY[0]).running() as site:
+        node, *_ = await site.start_all()
+        await site.wait_until(30)
+        for _ in range(2):
+            result = await type_in(node, f"backfill load --from {name_night(0)} --to {name_night(0)} --with-children")
+            assert result.code == 0, result.text
+        assert [(start.job, start.at) for start in site.starts] == [*[("load", DUE)] * 3, ("bill", DUE)]
+
+
+@virtual
 async def test_it_sets_no_hold():
     async with make_site(OneMachine, [], onlyIfLastSucceeded=True).running() as site:
         await site.start_all()
