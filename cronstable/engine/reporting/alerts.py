@@ -359,9 +359,17 @@ class AlertSender(RunObserver):
         return next((row for row in later if covers(row, incident.failed_time)), None)
 
     def on_missed(self, job: Job, record: RunRecord) -> None:
-        # One message tells of all the times that a rollback has removed.
-        if record.skip_detail != ROLLED_BACK or not self._reports.is_selected("store_rollback"):
+        if not self._is_told_as_rollback(record):
             self.count_missed(job, record, self._recent.count_new(record))
+
+    def _is_told_as_rollback(self, record: RunRecord) -> bool:
+        """Return True for a time that a rollback has removed, if one message tells of all such times."""
+        return record.skip_detail == ROLLED_BACK and self._reports.is_selected("store_rollback")
+
+    def is_alerting_miss(self, job: Job, record: RunRecord) -> bool:
+        """Return True if the job's alert counts this row of missed runs."""
+        policy = self._find_policy(job)
+        return policy is not None and policy.on_missed and not self._is_told_as_rollback(record)
 
     def count_missed(self, job: Job, record: RunRecord, new: int) -> None:
         """Count ``new`` occurrences of a row as failures, if the job has ``alert.onMissed``."""

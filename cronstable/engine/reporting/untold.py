@@ -24,7 +24,7 @@ from cronstable.engine.reporting.incident_queue import find_only_node
 from cronstable.engine.reporting.incidents import IncidentStore, is_for_hooks
 from cronstable.engine.reporting.job_runs import select_runs
 from cronstable.engine.reporting.rules.alerts import is_untold
-from cronstable.engine.reporting.rules.untold import choose_problem, make_hook_row
+from cronstable.engine.reporting.rules.untold import list_problems, make_hook_row
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
@@ -197,10 +197,8 @@ class UntoldFinder:
     def _tell(self, job: Job, health: JobHealth, snapshot: HostSnapshot, *, has_incident: bool) -> None:
         """Queue the alert and the hooks' reports that the job owes."""
         request = self._requests.pop(job.name, None)
-        policy = get_alert_policy(job.options)
-        undone = self._advisers.undone.list_for_alert(job.name)
-        with_missed = policy is not None and policy.on_missed
-        problem = choose_problem(job, health, undone, self._loaded.node, with_missed=with_missed)
+        problems = list_problems(job, health, self._advisers.undone.list_for_alert(job.name), self._loaded.node)
+        problem = next((row for row in problems if not row.missed or self._alerts.is_alerting_miss(job, row)), None)
         is_teller = job.options.enabled and self._is_teller(job, problem, snapshot)
         if is_teller and (has_incident or self._may_be_untold(job, problem, request, snapshot)):
             opener = None if has_incident else problem
@@ -209,7 +207,7 @@ class UntoldFinder:
         is_adopted = is_teller and is_unmuted and self._was_held_elsewhere(job, problem, snapshot)
         held = self._hooks.list_held(job)
         if held or is_adopted:
-            failure = choose_problem(job, health, undone, self._loaded.node, with_missed=False)
+            failure = next((row for row in problems if not row.missed), None)
             reports = self._make_failure_reports(job, failure, snapshot) if is_teller else _NO_FAILURE
             self._hooks.release(job, {**reports, **self._make_late_report(job, snapshot)}, is_adopted=is_adopted)
 

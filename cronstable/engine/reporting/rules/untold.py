@@ -1,4 +1,4 @@
-"""Chooses the row that a late message is about. ``untold.py`` decides when such a message is due."""
+"""Finds the rows that a late message is about. ``untold.py`` decides when such a message is due."""
 
 from __future__ import annotations
 
@@ -13,23 +13,21 @@ from cronstable.model.rows import make_unknown_end_row
 from cronstable.model.runs import RowKind, RunRecord
 
 
-def choose_problem(
-    job: Job, health: JobHealth, undone: Sequence[Series], node: str, *, with_missed: bool
-) -> RunRecord | None:
-    """Return the newest row that needs a person, and that would have sent an alert. A blocked child sends none."""
+def list_problems(job: Job, health: JobHealth, undone: Sequence[Series], node: str) -> list[RunRecord]:
+    """Return the failures and misses that need a person, newest first. A blocked child sends no message of its own."""
     rows = [row for place, row in health.unrecovered if place in (None, node)]
     if health.to_repair:  # Otherwise a retry is still under way.
         rows += (each.row for each in undone if each.row is not None and each.job == job.name)
-    alerting = (row for row in rows if _is_alerting(job, row, with_missed=with_missed))
-    return max(alerting, key=lambda row: row.order, default=None)
+    problems = (row for row in rows if _is_problem(job, row))
+    return sorted(problems, key=lambda row: row.order, reverse=True)
 
 
-def _is_alerting(job: Job, row: RunRecord, *, with_missed: bool) -> bool:
+def _is_problem(job: Job, row: RunRecord) -> bool:
     if row.kind in FAILED or row.skip_reason == STUCK:
         return True
     if row.kind is RowKind.CANCELLED:
         return job.options.only_if_last_succeeded
-    return with_missed and row.missed
+    return row.missed
 
 
 def make_hook_row(problem: RunRecord) -> RunRecord:
