@@ -137,6 +137,7 @@ class OlderJson(TypedDict):
 class UndoneWorkJson(LimitedJson):
     undone: list[AuditSeriesJson]
     owed: NotRequired[dict[str, int]]
+    muted: NotRequired[list[str]]
 
 
 class UnmatchedJson(TaggedJson, total=False):

@@ -15,7 +15,7 @@ from msgspec import Struct
 from cronstable.cli.terminal import Moment, convert_times, format_iso_time, format_table_time, format_time, sanitize
 from cronstable.messages.report_text import CHAT_LINE_LENGTH
 from cronstable.model.account import DISMISSED, TOO_OLD
-from cronstable.model.printable import format_count
+from cronstable.model.printable import format_count, format_names
 from cronstable.model.repairs import CHECK_FIRST, FORCE_RISK
 from cronstable.model.state_words import State
 from cronstable_builtin.answers.audit import (
@@ -50,6 +50,7 @@ REMEDIES: Final = {
     "edited": "check that work by hand",
 }
 """The ends of a history that may hide undone work."""
+MAX_MUTED_NAMED: Final = 10
 
 
 class Reach(Struct, frozen=True):
@@ -94,6 +95,7 @@ def format_account(
         command = ["cronstable", "audit", "--from", format_iso_time(older.get("first"), zone), *selection]
         yield format_command(shlex.join(command), None, reach)
     yield from _format_made_up(made_up)
+    yield from format_muted(account)
     yield from _format_left_out(to_rows(account.get("omitted")))
     yield from _format_holes(account)
 
@@ -108,6 +110,7 @@ def format_repairs(document: ToRepairJson, reach: Reach, *, is_complete: bool) -
     owed_commands = {str(to_object(row.get("repair")).get("command")) for row in undone if row.get("job") in owed}
     owed_last = sorted(undone, key=lambda row: to_object(row.get("repair")).get("command") in owed_commands)
     yield from _format_undone(owed_last, reach)
+    yield from format_muted(document)
     yield from format_repair_holes(document)
     yield from format_owed(document)
     yield click.style(f"{document['to_repair']:,} to repair", bold=True)
@@ -120,6 +123,12 @@ def format_incident(row: IncidentJson, reach: Reach, show_time: _FormatTime = fo
     cause = sanitize(convert_times(f"{row.get('text')}; {repair.get('note')}", find_zone(row)))
     command = format_command(repair.get("command"), repair, reach)
     return [f"{name}  {show_time(row.get('at'), find_zone(row))}  {cause}", command]
+
+
+def format_muted(account: AuditJson | ToRepairJson) -> Iterator[str]:
+    """Yield the jobs with undone work whose alerts a mute holds back."""
+    if names := account.get("muted"):
+        yield sanitize(f"muted, so no alert is sent for now: {format_names(names, MAX_MUTED_NAMED)}")
 
 
 def format_repair_holes(document: ToRepairJson) -> Iterator[str]:

@@ -22,6 +22,7 @@ from cronstable_builtin.remote.history.audit_text import (
     Reach,
     format_command,
     format_incident,
+    format_muted,
     format_owed,
     format_repair_holes,
     format_series,
@@ -66,7 +67,7 @@ def format_digest(
         title = INCOMPLETE_LIST
     ending = _format_repair_all(entries, reach, selection) if count else []
     holes = [*format_repair_holes(document)]
-    body = [*_join(entries), *holes, *format_owed(document)]
+    body = [*_join(entries), *format_muted(document), *holes, *format_owed(document)]
     room = CHAT_LINES - len(ending)
     if len(body) > room:
         body = _shorten(entries, holes, room)

@@ -102,7 +102,7 @@ class ToRepairDocument:
             "problems": [*self.problems],
             "incidents": [self._describe_incident(each) for each in incidents],
             "jobs": self._short_histories,
-            **self.undone.describe(occurrences),
+            **self.undone.describe(occurrences, incidents),
         }
 
     def _describe_incident(self, entry: RepairEntry) -> IncidentJson:

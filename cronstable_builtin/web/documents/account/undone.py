@@ -38,6 +38,7 @@ class UndoneWorkDocument:
 
     def __init__(self, snapshot: HostSnapshot) -> None:
         self._node = snapshot.node_name
+        self._muted = snapshot.muted
         self._silent_since: dict[str, float] = {}  # by node
         for member in list_members(snapshot):
             if member.status == "silent" and member.last_contact:
@@ -81,8 +82,8 @@ class UndoneWorkDocument:
         """Return the rows of the failures that the document names: the open ones first, and of those the newest."""
         return sorted(self._failures, key=lambda row: (row.key.run_id in self._made_up_runs, -row.order))
 
-    def describe(self, entries: Sequence[RepairEntry]) -> UndoneWorkJson:
-        """Return the fields ``undone``, ``owed`` and ``truncated``."""
+    def describe(self, entries: Sequence[RepairEntry], incidents: Sequence[RepairEntry] = ()) -> UndoneWorkJson:
+        """Return the fields ``undone``, ``owed``, ``muted`` and ``truncated``. ``muted`` also covers ``incidents``."""
         shown = [each for each in entries if each.series.first >= self._shown_from.get((each.job.name, each.node), 0)]
         children: dict[str, list[tuple[Series, RepairEntry]]] = {}  # by the job that blocks them
         for each in shown:
@@ -102,6 +103,8 @@ class UndoneWorkDocument:
         owed = {name: count for name, count in self._owed.items() if count}
         if owed:
             fields["owed"] = owed
+        if muted := sorted({each.job.name for each in (*entries, *incidents)} & self._muted.keys()):
+            fields["muted"] = muted
         if self._shown_from:
             fields["truncated"] = True
         return fields

@@ -95,7 +95,8 @@ function renderButtons(job, series, model, actions) {
 
 function describeIdle(job) {
   if (job.removed) return `Only ${job.incident.node} has this job.`;
-  return job.paused ? "Paused." : `Next run: ${describeNextRun(job)[0]}.`;
+  const next = job.paused ? "Paused." : `Next run: ${describeNextRun(job)[0]}.`;
+  return job.muted ? `Muted. ${next}` : next;
 }
 
 export function renderErrorLine(output) {
