@@ -238,7 +238,7 @@ async def test_the_views_show_the_failure_and_the_mute():
         why = (await type_in(node, "why x")).text
         assert why.startswith("x failed")
         assert "x is muted until 2027-01-15 10:00 UTC (upgrade), so it sends no alert." in why
-        for command in "audit", "audit --to-repair", "audit --digest":
+        for command in "audit", "audit --to-repair", "audit --to-repair --digest":
             assert "\nmuted, so no alert is sent for now: x\n" in (await type_in(node, command)).text, command
         metrics = (await fetch(node, "/metrics")).splitlines()
         assert {'cronstable_job_muted{job_name="x"} 1.0', 'cronstable_job_muted{job_name="y"} 0.0'} <= set(metrics)
