@@ -67,8 +67,6 @@ class Refusal(Struct, frozen=True):
 
     def to_fields(self) -> CodedJson:
         """Return the fields that stand beside the text in an answer."""
-        if self.code == Code.OTHER:
-            return {}
         return {"code": self.code, "values": self.values} if self.values else {"code": self.code}
 
 

@@ -359,7 +359,7 @@ async def test_the_second_start_of_a_forbid_job_is_a_conflict(serve: Any, host: 
         second = await call("POST", "/jobs/a/start")
     assert first.status == 200
     assert second.status == 409
-    assert second.json == {"error": "job 'a' is still running and its concurrencyPolicy is Forbid"}
+    assert second.json == {"error": "job 'a' is still running and its concurrencyPolicy is Forbid", "code": "other"}
     assert second.headers["x-site"] == "x"
 
 

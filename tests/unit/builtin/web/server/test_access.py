@@ -75,7 +75,10 @@ async def test_a_lacking_scope_is_403_naming_label_and_scope(serve: Any, host: A
     host.add(make_job("a"))
     async with serve(**TOKENS) as call:
         reply = await call("POST", "/jobs/a/start", bearer("seer"))
-    assert (reply.status, reply.json) == (403, {"error": "token 'wallboard' lacks the scope 'control' that this needs"})
+    assert (reply.status, reply.json) == (
+        403,
+        {"error": "token 'wallboard' lacks the scope 'control' that this needs", "code": "other"},
+    )
     assert host.commands == []
 
 

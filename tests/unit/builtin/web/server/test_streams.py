@@ -293,7 +293,7 @@ async def test_the_run_of_another_job_is_not_shown(
             events = await tail.rest()
         async with stream(call, "/jobs/b/logs?run=r2", "r2:1") as tail:
             assert (await tail.event())[1]["line"] == "of b, too"
-    assert (refused.status, refused.json) == (404, {"error": "'r2' is not a run of the job 'a'"})
+    assert (refused.status, refused.json) == (404, {"error": "'r2' is not a run of the job 'a'", "code": "other"})
     assert events[0] == ("run", {"run_id": "r1", "started_at": "2027-01-15T08:00:00+00:00"})
     assert [data["line"] for kind, data in events if kind == "line"] == ["of a", "of a, too"]
 
@@ -375,7 +375,7 @@ async def test_streams_beyond_the_limit_are_refused(
         await first.event()
         refused = await call("GET", "/events")
         tail = await call("GET", "/jobs/a/logs")
-    assert (refused.status, refused.json) == (503, {"error": "the limit of 1 streams is reached"})
+    assert (refused.status, refused.json) == (503, {"error": "the limit of 1 streams is reached", "code": "other"})
     assert (tail.status, tail.json) == (refused.status, refused.json)
 
 
@@ -389,7 +389,7 @@ async def test_streams_leave_a_quarter_of_the_connections_to_others(
                 await reader.event()
             refused = await call("GET", "/events")
         assert (await call("GET", "/healthz")).status == 200
-    assert (refused.status, refused.json) == (503, {"error": "the limit of 3 streams is reached"})
+    assert (refused.status, refused.json) == (503, {"error": "the limit of 3 streams is reached", "code": "other"})
 
 
 def decided(verdict: Verdict, reason: Reason, provisional: bool = False) -> Decided:
