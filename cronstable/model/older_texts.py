@@ -73,6 +73,14 @@ def read_faults(error: str) -> str | None:
     return error.removeprefix(_PARTLY_USABLE) if error.startswith(_PARTLY_USABLE) else None
 
 
+# -- output -----------------------------------------------------------------------------------------------------------
+
+
+def is_output_absent(problem: str) -> bool:
+    """Return True if the problem of a node's page of output is only that the node does not have the output."""
+    return problem.endswith("does not have it in memory")
+
+
 # -- rows -------------------------------------------------------------------------------------------------------------
 
 _PARENT_NOT_OK: Final = r" (failed|has no result|was (cancelled|interrupted|skipped)|is disabled)([,;]| and |$)"

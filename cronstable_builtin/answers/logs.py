@@ -23,6 +23,7 @@ class OutputPageJson(TypedDict):
     is_complete: NotRequired[bool]
     detail: NotRequired[str | None]
     unfinished: NotRequired[list[OutputLineJson]]
+    is_absent: NotRequired[bool]
 
 
 class LineTextJson(TypedDict):

@@ -24,6 +24,7 @@ class OutputPage:
 
     ``saved``: the lines come from the run's record or the archive, so they are numbered unlike the live lines.
     ``problem``: the reason why the remaining output is not available, or None.
+    ``is_absent``: that reason is only that the node does not have the output.
     The other fields are those of ``RunLog``, whose ``problem`` is ``detail`` here. Only ``read_own_output`` sets them
     all.
     """
@@ -38,6 +39,7 @@ class OutputPage:
     is_complete: bool = field(default=False, compare=False, repr=False)
     detail: str | None = field(default=None, compare=False, repr=False)
     unfinished: tuple[Line, ...] = field(default=(), compare=False, repr=False)
+    is_absent: bool = field(default=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ from attrs import define
 from msgspec import Struct, structs
 
 from cronstable.engine.journal.log_stores import LogStores
+from cronstable.model import older_texts
 from cronstable.model.clock import Seconds
 from cronstable.model.runs import Line
 from cronstable.plugin.contract.cluster_runs import OutputPage, RunLog
@@ -77,7 +78,7 @@ class RemoteCopies:
         ask = structs.replace(ask, after=max(ask.after, stored.total), saved=bool(saved), is_probe=True)
         first = await (self._ask_page(node, ask, WAKE_TIMEOUT) if wake else self._fetch(node, ask))
         if first.problem is not None or (first.saved and saved is False):
-            is_absent = first.problem is None or first.problem.endswith(NOT_IN_MEMORY)
+            is_absent = first.problem is None or first.is_absent or older_texts.is_output_absent(first.problem)
             return pick(stored, replace(NO_LOG, problem=first.detail if is_absent else first.problem))
         read, total = partial(self._read, node, ask, first), first.total or 0
         log = RunLog(read, total, first.kept, first.saved, first.active, first.is_complete, first.detail)

@@ -100,7 +100,7 @@ class RunOutput:
         log = await self._near.open_own(ask, partial(self._find_asked, ask), PAGE_TIME, saved=_choose_numbering(ask))
         detail = None if log.problem is None or log.is_complete else f"on {node}, {log.problem}"
         if not is_known(log):
-            return OutputPage(problem=detail or f"{node} {NOT_IN_MEMORY}")
+            return OutputPage(problem=detail or f"{node} {NOT_IN_MEMORY}", is_absent=detail is None)
         try:
             lines, more = await self._collect(log, ask)
         except OSError as error:

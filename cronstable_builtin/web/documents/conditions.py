@@ -69,12 +69,6 @@ def describe_left_out(snapshot: HostSnapshot) -> str | None:
     return f"errors in the files have left out some jobs{known}; `cronstable status` shows the errors"
 
 
-def add_left_out(text: str, snapshot: HostSnapshot) -> str:
-    """Return the message about a job that was not found, with the reason why it may be missing."""
-    left_out = describe_left_out(snapshot)
-    return text if left_out is None else f"{text}: {left_out}"
-
-
 def _describe_stores(snapshot: HostSnapshot) -> dict[str, str]:
     view = snapshot.cluster
     state = snapshot.state

@@ -16,15 +16,16 @@ from aiohttp import web
 
 from cronstable.api import HostSnapshot, JobHistory, Json, RunLogs, RunRecord
 from cronstable_builtin.answers.audit import AuditJson, ConfirmPlanJson, RepairPlanJson, ToRepairJson, UnmatchedJson
+from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.answers.runs import RunListJson
 from cronstable_builtin.web.documents.account.parents import ParentChecker
 from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest, list_differences
 from cronstable_builtin.web.documents.account.to_repair import ToRepairDocument
-from cronstable_builtin.web.documents.conditions import add_left_out, describe_left_out
+from cronstable_builtin.web.documents.conditions import describe_left_out
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument, list_reaches
 from cronstable_builtin.web.endpoints.job_tags import TAG, echo_tags, resolve_tags
-from cronstable_builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext
+from cronstable_builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext, fail_unknown_job
 from cronstable_builtin.web.server.responses import fail, parse_flag, parse_limit, parse_number, parse_time
 from cronstable_builtin.web.server.routes import MAX_NUMBER, Query, allow_numbers, get
 
@@ -221,7 +222,7 @@ class PeriodEndpoints:
         """Pass the histories to ``add``, which runs in a thread. ``keys`` are for ``Histories.read``."""
         host = self._context.host
         if (histories := host.snapshot().histories) is None:
-            fail(404, "this host keeps no histories")
+            fail(404, "this host keeps no histories", Code.WRONG_NODE)
         with anyio.fail_after(READ_TIMEOUT):
             for start in range(0, len(names), JOBS_PER_READ):
                 async with self._reads:
@@ -270,7 +271,7 @@ def _select_jobs(request: web.Request, snapshot: HostSnapshot, jobs: Collection[
             continue
         found = [name for name in jobs if fnmatchcase(name, pattern)]
         if not found:
-            fail(404, add_left_out(f"no job matches {pattern[:200]!r}", snapshot))
+            fail_unknown_job(pattern[:200], snapshot, f"no job matches {pattern[:200]!r}")
         chosen.update(found)
     return [name for name in jobs if name in chosen]
 
