@@ -16,6 +16,7 @@ ADDED = ("added_at", "joined_at", "may_have_run", "next_repair", "owed", "schedu
 ADDED += ("on_repair_list",)
 """The fields that later releases have added."""
 ADDED_PLACES = r" nodes \d+ retry |^/jobs\S* 200( \d+)?( nodes \d+)? state$|^\S+ 4\d\d (code|values \w+)$"
+ADDED_PLACES += r"|/rerun 200 occurrences \d+ cause$"
 """The added fields whose names older fields have too."""
 CORRECTED = {
     # Both nodes have a waiting retry, but 2.6 saw only the first. Its /summary?node=b was right.
