@@ -6,6 +6,7 @@ import anyio
 import pytest
 
 from cronstable.api import MuteJobs, Refused, RerunOccurrence, StartRun, UnmuteJobs, template_variables
+from cronstable.testing.clock import VirtualClock
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.paging_site import PAGER, edit_all, list_subjects, run_with_pager
 from tests.scenarios.reporting.test_groups import chat, list_told, make_site
@@ -340,3 +341,17 @@ async def test_a_mute_without_a_near_end_is_refused_with_its_own_remedy(option):
         result = await type_in(node, f"mute x {option}")
         assert (result.code, dict(node.snapshot().muted)) == (1, {})
         assert "a mute must end within the next 30d; for longer, set `alert: {enabled: false}`" in result.text
+
+
+@virtual
+async def test_an_unmute_from_a_node_whose_clock_is_ahead_is_told_once():
+    async with make_site(GossipCluster, job("x", 10)) as site:
+        for name, ahead in ("a", 0), ("b", 1.5), ("c", 0):
+            await site.start(name, clock=VirtualClock.of_loop(wall=site.clock.now().wall + ahead))
+        await mute(leader := await site.wait_for_leader())
+        await site.wait_until(30)
+        await site.nodes[1].do(UnmuteJobs((), ("*",)))
+        await anyio.sleep(10)
+        await site.restart(leader)  # It then reads the end of the mute by the other clock.
+        await anyio.sleep(200)
+        assert list_alerts(site) == [("x", "failing")]

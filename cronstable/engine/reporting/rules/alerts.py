@@ -19,6 +19,8 @@ RESEND_DELAY: Final[Seconds] = 300.0
 MAX_RESENDS: Final = 8
 LOST_AFTER: Final[Seconds] = 15.0
 """How long after the time of its group another daemon takes an undelivered message over."""
+CLOCK_MARGIN: Final[Seconds] = 2.0
+"""How far the clock of the node that takes an ``unmute`` may be ahead, without a second message after the mute."""
 ALERT: Final = "alert"
 GAPS_KEPT: Final = 8
 """How many of its latest rows of missed runs an incident remembers."""
@@ -266,7 +268,7 @@ def is_untold(incident: Incident, unmuted_at: float) -> bool:
     """Return True if an open alert has sent nothing at all, or nothing since the end of its job's last mute."""
     if incident.kind is None or not incident.is_open:
         return False
-    return not incident.messages or incident.sent_at < unmuted_at
+    return not incident.messages or incident.sent_at + CLOCK_MARGIN < unmuted_at
 
 
 def tell(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
