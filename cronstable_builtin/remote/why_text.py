@@ -220,7 +220,7 @@ def format_notes(facts: JobFacts, verdicts: Sequence[Verdict], conditions: Itera
         yield f"The run{due}{more} is waiting: {others[0].get('detail')}."
     if mute := facts.entry.get("muted"):
         note = f" ({mute['note']})" if mute.get("note") else ""
-        yield f"{facts.job} is muted until {facts.format_time(mute.get('until'))}{note}, so it sends no alert."
+        yield f"{facts.job} is muted until {facts.format_time(mute.get('until'))}{note}."
     if facts.entry.get("retry"):
         yield "`cronstable rerun` starts the retry now, and `cronstable cancel` drops it."
 

@@ -86,35 +86,49 @@ class AlertGrouper:
         reporters: Collection[str],
         *,
         on_delivered: Callable[[str], None],
+        is_resent: bool,
         is_overdue: bool,
     ) -> dict[str, float]:
         """Send an alert or let it wait. Return the wall time at which each wait ends, by reporter.
 
-        An alert that ``is_overdue``, as after a mute or a failed delivery, waits only for the others of its kind.
+        An alert that ``is_resent`` or ``is_overdue`` waits only for those that are being prepared with it.
         """
+        is_urgent = is_resent or is_overdue
         now = self._clock.now()
         ends = {}
         for reporter in reporters:
             section = policy.reporters.get(reporter)
+            if is_new_failure(report):
+                self._drop_earlier_end(incident, _Destination.of(policy, reporter))
             if not (policy.group_interval and self._reports.takes_groups(reporter, section)):
                 self._reports.send_alert(report, {reporter: section}, on_delivered)
                 continue
             window = self._windows.setdefault(_Destination.of(policy, reporter), Window(policy.group_interval))
-            if is_overdue and incident in window.waiting:
+            if is_resent and incident in window.waiting:
                 continue  # It is sent again for the sake of another reporter.
-            if is_new_failure(report) and not is_overdue and window.is_quiet(now.boot):
+            if is_new_failure(report) and not is_urgent and window.is_quiet(now.boot):
                 window.note_first(incident, now.boot)
                 self._reports.send_alert(report, {reporter: section}, on_delivered)
                 continue
             self._reports.send_alert(report, {reporter: section}, on_delivered, Audience.PAGERS)
             kept = report if len(window.waiting) < WHOLE_OUTPUTS else _keep_error(report)
             window.add(incident, WaitingAlert((kept,), partial(on_delivered, reporter)), now.boot)
-            if is_overdue:
+            if is_urgent:
                 window.hurry(now.boot + GATHER_TIME)
             else:
                 ends[reporter] = now.wall + window.due_at - now.boot
             self._changed.set()
         return ends
+
+    def _drop_earlier_end(self, incident: str, destination: _Destination) -> None:
+        """Keep the end of an alert from following the job's next failure.
+
+        After an edit, that end can wait with the interval of another job. See ``destinations.py``.
+        """
+        for other, window in self._windows.items():
+            is_same_section = (other.reporter, other.settings) == (destination.reporter, destination.settings)
+            if is_same_section and other.interval != destination.interval:
+                window.waiting.pop(incident, None)
 
     async def run(self, wait_for_alerts: Callable[[], Awaitable[None]]) -> None:
         """Send each group at its time, with the alerts that are just being prepared, until cancelled."""

@@ -134,6 +134,8 @@ class HookIncidents:
 
         The compare-and-swap lets only one node send. With ``is_adopted``, the hooks were held in a store that is gone.
         """
+        if not is_adopted and reports.keys().isdisjoint(self.list_held(job)):
+            return
         due: list[Report] = []
 
         async def change(stored: Incident | None) -> Incident | None:

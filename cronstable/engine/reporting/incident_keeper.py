@@ -328,7 +328,7 @@ class IncidentKeeper:
         report = await self._composer.compose(job, incident, record, latest, self._dismissals, is_overdue=is_overdue)
         if report is None:
             return
-        self._pass_on(name, incident, report, policy, is_overdue=is_overdue or incident.resends > 0)
+        self._pass_on(name, incident, report, policy, is_overdue=is_overdue)
         if not incident.is_open:
             former_pages = [page for page in incident.pages if page.job != job.name]
             self.hooks.close_pages(dataclasses.replace(report, host=self._loaded.hostname), former_pages)
@@ -341,7 +341,13 @@ class IncidentKeeper:
                 self._submit_upkeep(each, lambda latest: confirm(latest, sent, reporter))
 
         waits = self._grouper.send(
-            name, report, policy, sent.undelivered, on_delivered=on_delivered, is_overdue=is_overdue
+            name,
+            report,
+            policy,
+            sent.undelivered,
+            on_delivered=on_delivered,
+            is_resent=sent.resends > 0,
+            is_overdue=is_overdue,
         )
         if waits:
             self._grouped[name] = sent.transmission

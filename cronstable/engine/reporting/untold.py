@@ -152,8 +152,6 @@ class UntoldFinder:
             job = self._gate.configured.get(name)
             if job is None or self._mutes.find(name) is not None:
                 self._requests.pop(name, None)
-            elif name in snapshot.unread_jobs:
-                self._has_news = True
             elif not self._state.shared or self._is_owner(job, snapshot):
                 self._tell(job, judge.judge(job), snapshot, has_incident=name in open_alerts)
 
@@ -196,13 +194,19 @@ class UntoldFinder:
 
     def _tell(self, job: Job, health: JobHealth, snapshot: HostSnapshot, *, has_incident: bool) -> None:
         """Queue the alert and the hooks' reports that the job owes."""
-        request = self._requests.pop(job.name, None)
+        request = self._requests.get(job.name)
         problems = list_problems(job, health, self._advisers.undone.list_for_alert(job.name), self._loaded.node)
         problem = next((row for row in problems if not row.missed or self._alerts.is_alerting_miss(job, row)), None)
         is_teller = job.options.enabled and self._is_teller(job, problem, snapshot)
         if is_teller and (has_incident or self._may_be_untold(job, problem, request, snapshot)):
             opener = None if has_incident else problem
             self._alerts.tell_untold(job, opener, unmuted_at=self._find_mute_end(job.name))
+        if problem is None and job.name in snapshot.unread_jobs:
+            # The unread rows may have work to repair. With a store on each node, they stay unread while a node is down.
+            self._has_news = True
+            self._hooks.release(job, self._make_late_report(job, snapshot), is_adopted=False)
+            return
+        self._requests.pop(job.name, None)
         is_unmuted = request is not None and request.event is _Event.UNMUTED
         is_adopted = is_teller and is_unmuted and self._was_held_elsewhere(job, problem, snapshot)
         held = self._hooks.list_held(job)

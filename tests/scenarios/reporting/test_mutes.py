@@ -147,6 +147,36 @@ async def test_what_is_to_repair_is_told_although_the_job_runs_again():
         assert [each["subject"] for each in site.read] == [subject]
 
 
+@pytest.mark.parametrize("keys", [ALERT, {"onFailure": {"report": chat()}}], ids=["alert", "hook"])
+@virtual
+async def test_what_is_to_repair_is_told_while_a_node_with_its_own_store_is_down(keys):
+    async with make_site(GossipCluster, job("x", 10, 20, onMissed="run-all", **keys)) as site:
+        await site.start_all()
+        await mute(leader := await site.wait_for_leader())
+        await find_follower(site).stop()
+        await site.wait_until(15)
+        site.failing.clear()
+        await site.wait_until(END - 1)
+        assert (site.read, leader.snapshot().unread_jobs) == ([], {"x"})
+        await site.wait_until(END + 10)
+        assert [each["name"] for each in site.read] == ["x"]
+        await site.wait_until(END + 300)
+        assert len(site.read) == 1
+
+
+@virtual
+async def test_an_alert_that_waits_for_its_group_through_a_short_mute_is_told_once():
+    alert = {"report": chat(), "groupInterval": 600}
+    async with make_site(OneMachine, job("first", 0, alert=alert), job("waiting", 2, alert=alert)) as site:
+        [node] = await site.start_all()
+        await site.wait_until(5)
+        await mute(node, "waiting", until=30)
+        await site.wait_until(40)
+        assert list_told(site) == ["first", "waiting"]
+        await site.wait_until(1500)
+        assert len(site.read) == 2
+
+
 @virtual
 async def test_missed_runs_are_held_back_and_a_paused_job_is_told_too():
     async with make_site(OneMachine, job("x", 10, alert={"report": chat(), "onMissed": True})) as site:
@@ -238,7 +268,7 @@ async def test_the_views_show_the_failure_and_the_mute():
         assert "muted until 2027-01-15 10:00 UTC: upgrade" in status
         why = (await type_in(node, "why x")).text
         assert why.startswith("x failed")
-        assert "x is muted until 2027-01-15 10:00 UTC (upgrade), so it sends no alert." in why
+        assert "x is muted until 2027-01-15 10:00 UTC (upgrade)." in why
         for command in "audit", "audit --to-repair", "audit --to-repair --digest":
             assert "\nmuted, so no alert is sent for now: x\n" in (await type_in(node, command)).text, command
         metrics = (await fetch(node, "/metrics")).splitlines()
@@ -318,6 +348,18 @@ async def test_an_alert_that_was_open_before_it_was_turned_off_comes_back_with_i
         await site.wait_until(200)
         kinds = [template_variables(each)["alert"] for each in site.messages]
         assert kinds == ["failing", "recovered", "failing", "reminder"]
+
+
+@virtual
+async def test_the_end_of_an_alert_that_is_turned_off_does_not_follow_its_next_beginning():
+    grouped = job("grouped", 0, alert={"report": chat(), "groupInterval": 600})
+    async with make_site(OneMachine, grouped, job("x", 5)) as site:
+        await site.start_all()
+        for second, enabled in (10, False), (30, True):
+            await site.wait_until(second)
+            await edit_all(site, job("x", 5, alert={"report": chat(), "enabled": enabled}), grouped)
+        await site.wait_until(700)
+        assert [each["alert"] for each in site.read if "x" in each["jobs"]] == ["failing", "failing"]
 
 
 @virtual
