@@ -131,7 +131,10 @@ class PausedJson(ChangeJson):
 
 
 class MutedJson(ChangeJson):
-    """`shortens` and `keeps` are about mutes. `confirmed` means that each node that is up has the change."""
+    """`shortens` and `keeps` are about mutes. `confirmed` means that each node that is up has the change.
+
+    After an unmute, `count` has only the jobs that were muted.
+    """
 
     muted: PauseStateJson | None
 

@@ -28,7 +28,11 @@ class MuteCommands(PauseCommands):
     _runs: SharedRuns
 
     def _predict(self, change: PauseChange, *, is_group: bool) -> Done:
-        return replace(super()._predict(change, is_group=is_group), blocked=())  # The jobs' children still run.
+        done = replace(super()._predict(change, is_group=is_group), blocked=())  # The jobs' children still run.
+        if change.pause is not None:
+            return done
+        unmuted = {each.job for each in done.replaced} - {each.job for each in done.kept}
+        return replace(done, detail=len(unmuted))
 
     async def _share(self, given: PauseChange, *, protects: bool) -> tuple[bool, str]:
         """Return whether each node that is up has confirmed the change, and a message for the operator."""

@@ -115,7 +115,7 @@ def read_end(
     node: NodeClient, jobs: Sequence[str], selection: dict[str, Json], until: str | None
 ) -> tuple[dict[str, Json], tzinfo | None]:
     """Return the key of a request for ``--until``, if that is given, and the zone in which to show the end."""
-    zone = choose_shown_zone(fetch_shown_entry(node, jobs, selection))
+    zone = choose_shown_zone(_fetch_shown_entry(node, jobs, selection))
     if until is None:
         return {}, zone
     moment, is_local = _parse_until(node, None if selection else jobs[0], until)
@@ -128,7 +128,7 @@ def name_default(length: str | None, until: str | None) -> str:
     return " (one hour; --for sets another length)" if is_default and is_terminal() else ""
 
 
-def fetch_shown_entry(node: NodeClient, jobs: Sequence[str], selection: dict[str, Json]) -> JobJson:
+def _fetch_shown_entry(node: NodeClient, jobs: Sequence[str], selection: dict[str, Json]) -> JobJson:
     """Fetch the entry of a single job for the text on a terminal. It is empty in each other case."""
     if is_terminal() and not selection:
         with suppress(NodeError):  # A token may be allowed to pause jobs, but not to view them.
@@ -179,7 +179,7 @@ def resume_command(
     Exit code: 0 even if a job was not paused, 1 if the request fails or a job is unknown, 2 for wrong usage.
     """
     selection = select(node, jobs, tags, is_all)
-    entry = fetch_shown_entry(node, jobs, selection)
+    entry = _fetch_shown_entry(node, jobs, selection)
     response, accepted = send(node, PausedJson, "resume", jobs, selection, {}, yes=yes or not is_all)
     text = f"resumed {name_jobs(jobs, response)}"
     if entry and not entry.get("paused"):

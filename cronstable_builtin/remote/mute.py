@@ -104,10 +104,9 @@ def unmute_command(
     Exit code: 0 even if a job was not muted, 1 if the request fails or a job is unknown, 2 for wrong usage.
     """
     selection = control.select(node, jobs, tags, is_all)
-    entry = control.fetch_shown_entry(node, jobs, selection)
     response, accepted = _send(node, "unmute", jobs, selection, {}, yes=yes or not is_all)
     text = f"unmuted {_name_jobs(jobs, selection, response)}"
-    if entry and not entry.get("muted"):
+    if not selection and not response.get("count"):
         text = f"{jobs[0]} was not muted"
     control.show_answer(response, as_json, text)
     control.show_others(response, "unmute", accepted)

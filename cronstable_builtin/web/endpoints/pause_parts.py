@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from cronstable.api import Done, PauseJobs, ResumeJobs
+from cronstable_builtin.web.server.context import get_count
 from cronstable_builtin.web.server.responses import fail
 
 PART_BYTES: Final = 4_000
@@ -30,7 +31,8 @@ async def run_in_parts(
     all_blocked = dict.fromkeys(name for each in outcomes for name in each.blocked)
     blocked = tuple(name for name in all_blocked if name not in selected)  # One part may block a job of another.
     replaced = tuple(pause for each in outcomes for pause in each.replaced)
-    return replace(least_certain, detail=len(selected), blocked=blocked, replaced=replaced)
+    count = sum(map(get_count, outcomes))
+    return replace(least_certain, detail=count, blocked=blocked, replaced=replaced)
 
 
 def _split(names: Sequence[str]) -> list[list[str]]:

@@ -276,6 +276,9 @@ async def test_the_views_show_the_failure_and_the_mute():
         assert (await type_in(node, "unmute x --reason over")).text == "unmuted x; confirmed by a, b, c\n"
         actions = json.loads(await fetch(node, "/actions"))["actions"]
         assert [(each["action"], each["reason"]) for each in actions] == [("unmute", "over"), ("mute", "upgrade")]
+        assert (await type_in(node, "unmute x")).text.startswith("x was not muted;")
+        await type_in(node, "mute y")
+        assert (await type_in(node, "unmute --all")).text.startswith("unmuted 1 job;")
 
 
 @virtual
