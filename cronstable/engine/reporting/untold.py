@@ -24,11 +24,10 @@ from cronstable.engine.reporting.incident_queue import find_only_node
 from cronstable.engine.reporting.incidents import IncidentStore, is_for_hooks
 from cronstable.engine.reporting.job_runs import select_runs
 from cronstable.engine.reporting.rules.alerts import is_untold
-from cronstable.engine.reporting.rules.untold import list_problems, make_hook_row
+from cronstable.engine.reporting.rules.untold import is_news, list_problems, make_hook_row
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
-from cronstable.engine.state.rules.versions import find_return
 from cronstable.judging import make_judge
 from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.decision import Verdict
@@ -198,7 +197,7 @@ class UntoldFinder:
         problems = list_problems(job, health, self._advisers.undone.list_for_alert(job.name), self._loaded.node)
         problem = next((row for row in problems if not row.missed or self._alerts.is_alerting_miss(job, row)), None)
         is_teller = job.options.enabled and self._is_teller(job, problem, snapshot)
-        if is_teller and (has_incident or self._may_be_untold(job, problem, request, snapshot)):
+        if is_teller and (has_incident or self._may_be_untold(job, health, problem, request, snapshot)):
             opener = None if has_incident else problem
             self._alerts.tell_untold(job, opener, unmuted_at=self._find_mute_end(job.name))
         if problem is None and job.name in snapshot.unread_jobs:
@@ -222,13 +221,12 @@ class UntoldFinder:
         return self._is_owner(job, snapshot) and not _is_up(problem.node, snapshot)
 
     def _may_be_untold(
-        self, job: Job, problem: RunRecord | None, request: _Request | None, snapshot: HostSnapshot
+        self, job: Job, health: JobHealth, problem: RunRecord | None, request: _Request | None, snapshot: HostSnapshot
     ) -> bool:
         """Return True if a problem without an incident needs one."""
         if problem is None or request is None or job.name in self._gate.elsewhere:
             return False
-        # Disabling a job has ended its alert on purpose.
-        if not find_return(self._versions.index.list_all(job.name)) <= problem.finished_at <= request.at:
+        if problem.finished_at > request.at or not is_news(problem, health, self._versions.index.list_all(job.name)):
             return False
         if request.event is not _Event.LOADED:
             return True

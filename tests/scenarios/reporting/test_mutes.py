@@ -354,6 +354,22 @@ async def test_an_alert_that_was_open_before_it_was_turned_off_comes_back_with_i
 
 
 @virtual
+async def test_work_to_repair_is_told_when_the_alert_is_turned_on_and_its_repair_ends_that_alert():
+    site = OneMachine(job("x", 0, 20, onMissed="run-all", alert={**REPORT, "enabled": False}))
+    site.failing = {"x"}
+    async with site.running():
+        [node] = await site.start_all()
+        await site.wait_until(10)
+        site.failing = set()
+        await site.wait_until(30)
+        await edit_all(site, job("x", 0, 20, onMissed="run-all", alert=REPORT))
+        await site.wait_until(40)
+        await node.do(RerunOccurrence("x", DUE))
+        await site.wait_until(200)
+        assert list_subjects(site) == ["'x' still needs a repair: 1 occurrence is not done", "'x' has recovered"]
+
+
+@virtual
 async def test_the_end_of_an_alert_that_is_turned_off_does_not_follow_its_next_beginning():
     grouped = job("grouped", 0, alert={"report": chat(), "groupInterval": 600})
     async with make_site(OneMachine, grouped, job("x", 5)) as site:

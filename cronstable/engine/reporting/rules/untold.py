@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from cronstable.engine.state.rules.versions import JobVersion, find_return
 from cronstable.model.account import Series
 from cronstable.model.decision import STUCK
 from cronstable.model.health import JobHealth
@@ -28,6 +29,17 @@ def _is_problem(job: Job, row: RunRecord) -> bool:
     if row.kind is RowKind.CANCELLED:
         return job.options.only_if_last_succeeded
     return row.missed
+
+
+def is_news(problem: RunRecord, health: JobHealth, versions: Sequence[JobVersion]) -> bool:
+    """Return False for a problem that an edit has put aside or brought up. ``versions`` are oldest first."""
+    if problem.finished_at < find_return(versions):
+        return False  # Disabling the job has ended its alert on purpose.
+    if health.name != "undone":
+        return True
+    # The job runs again. Without `run-all` at the time, that success had ended the failure.
+    earlier = [each for each in versions if each.since <= problem.finished_at]
+    return not earlier or earlier[-1].needs_each
 
 
 def make_hook_row(problem: RunRecord) -> RunRecord:
