@@ -36,6 +36,8 @@ def add_hints(node: NodeClient, jobs: Sequence[str]) -> Iterator[None]:
 
 
 def _is_unknown(job: str, error: click.ClickException) -> bool:
+    if isinstance(error.__cause__, click.ClickException):  # A command has given the error another exit code.
+        return _is_unknown(job, error.__cause__)
     if isinstance(error, ErrorResponse):
         return error.refusal.code == Code.UNKNOWN_JOB and error.refusal.values.get("job") == job
     return isinstance(error, UnknownJobs) and job in error.names

@@ -313,7 +313,7 @@ def logs_command(**arguments: Any) -> None:
     except click.ClickException as error:
         if options.grep is None:
             raise
-        raise _SearchFailed(error.message) from None
+        raise _SearchFailed(error.message) from error
 
 
 def _search(options: _LogOptions, text: str, zone: tzinfo | None) -> int:

@@ -334,7 +334,7 @@ def test_without_a_daemon_the_names_come_from_the_configuration(daemon, cronstab
 
 WITH_A_JOB = {
     **dict.fromkeys(("status", "list", "audit", "runs", "logs", "why", "next", "calendar", "actions"), ""),
-    **dict.fromkeys(("run", "rerun", "cancel", "pause", "resume"), ""),
+    **dict.fromkeys(("run", "rerun", "cancel", "pause", "resume", "mute", "unmute"), ""),
     "backfill": "--from 2025-01-01 --to 2025-01-02",
     "dismiss": "--reason lost",
 }
