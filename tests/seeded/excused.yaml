@@ -9,12 +9,10 @@
   handover_without_state: 1
   result_was_never_stored: 1
 11:
+  decided_without_the_log: 4
   due_during_handover: 1
-  prefer_leader_without_store: 2
   silent_when_judged: 1
   skipped_by_another_node: 5
-16:
-  admitted_in_time: 1
 20:
   prefer_leader_without_store: 3
 27:
