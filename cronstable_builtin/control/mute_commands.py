@@ -61,11 +61,12 @@ class MuteCommands(PauseCommands):
             await self._clock.sleep(2 * QUICK_INTERVAL)  # The next read shows the nodes that have just started.
             await self._runs.refresh()
             knows_nodes = self._runs.get_coverage().source != "none"
-            members = {each.name for each in self._runs.list_members() if each.status in ("up", "unknown")}
+            members = self._runs.list_members()
+            down = [each.name for each in members if each.status in ("stopped", "silent")]
 
             def list_unheard() -> list[str]:
-                nodes = members | {each.node for each in self._status_exchange.list_statuses() if each.is_candidate}
-                return sorted(nodes.difference([self._loaded.node], self._list_informed(change)))
+                nodes = {each.name for each in members} | {each.node for each in self._status_exchange.list_statuses()}
+                return sorted(nodes.difference([self._loaded.node], down, self._list_informed(change)))
 
             def is_answered() -> bool:
                 return knows_nodes and not list_unheard()

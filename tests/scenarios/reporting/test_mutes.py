@@ -281,6 +281,21 @@ async def test_the_views_show_the_failure_and_the_mute():
         assert (await type_in(node, "unmute --all")).text.startswith("unmuted 1 job;")
 
 
+@pytest.mark.parametrize("setup", [Guide, GossipCluster])
+@virtual
+async def test_a_mute_names_a_node_that_does_not_answer_but_not_one_that_has_stopped(setup):
+    async with make_site(setup, job("x", 3000)) as site:
+        a, b, c = await site.start_all()
+        await site.wait_for_leader()
+        await anyio.sleep(3)
+        await c.stop()
+        await anyio.sleep(1)
+        assert (await mute(a)).message == "confirmed by a, b"
+        b.pause()
+        result = await type_in(a, "mute x --strict")
+        assert (result.code, "not confirmed: no answer from b;" in result.text) == (1, True), result.text
+
+
 @virtual
 async def test_a_mute_and_a_pause_of_one_job_do_not_touch_each_other():
     async with make_site(Guide, job("x", 10)) as site:
