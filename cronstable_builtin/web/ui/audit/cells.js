@@ -86,7 +86,8 @@ function chooseFate(cell) {
   const shown = cell.standing === "left_out" && cell.done ? "done" : cell.standing;
   if (shown === "done" && cell.repaired) return ["repaired", cell.done];
   if (shown !== "not_done") return [BY_STANDING[shown], cell[shown]];
-  return countOpen(cell) ? [BY_CAUSE[cell.cause] ?? "missed", countOpen(cell)] : ["recovered", cell.made_up];
+  if (cell.made_up && !countOpen(cell)) return ["recovered", cell.made_up];
+  return [BY_CAUSE[cell.cause] ?? "missed", countOpen(cell)];
 }
 
 /** Render the cell at `index` of a job's `account`, which is undefined while it loads. The cell begins at `start`. */
