@@ -109,7 +109,7 @@ def take_pictures(url: str, folder: Path) -> None:
         save(page, folder / "pictures/cluster.png", ".card:has([aria-label=Members])")
 
         page.get_by_role("link", name="Timeline").click()
-        expect(page.locator("#main")).to_contain_text("66 due: 63 ok, 3 not done")
+        expect(page.locator("#main")).to_contain_text("66 due: 3 not done, 63 ok")
         expect(page.locator(".grid .f-done").first).to_be_visible()
         expect(page.locator(".grid .f-repaired")).to_have_count(0)
         save(page, folder / "dashboard.png", ".grid")
