@@ -39,7 +39,8 @@ def test_a_second_start_of_a_forbid_job_is_refused_and_cancel_ends_the_first(dae
     first, second = node.http.post("/jobs/a/start"), node.http.post("/jobs/a/start")
     assert first.status_code == 200
     assert second.status_code == wanted["expected"]["second"]["status"]
-    assert set(second.json()) == {"error"}
+    assert set(second.json()) == {"error", "code"}
+    assert second.json()["code"] == "already-running"
     assert node.http.get("/status", headers={"Accept": "application/json"}).json()[0]["status"] == "running"
     assert node.http.post("/jobs/a/cancel").json() == {"cancelled": "a", "instances": 1}
     node.wait_until(

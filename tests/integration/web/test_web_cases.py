@@ -88,7 +88,8 @@ def test_a_request_is_answered_as_its_case_says(case, site):
         assert answer.status == step["status"], body
         assert answer.getheader("Content-Type", "").startswith(step.get("type", "application/json"))
         if answer.status >= 400:
-            assert set(json.loads(body)) == {"error"}
+            fields = {"error", "code", "values"} if answer.status == 404 else {"error", "code"}  # An unknown job.
+            assert set(json.loads(body)) == fields
         for key, value in step.get("has", {}).items():
             assert json.loads(body)[key] == (case["id"] if value == "JOB" else value)
 
