@@ -13,6 +13,8 @@ from tests.live.backends import create_postgres
 from tests.terminal import shorten
 
 STEPS = ("usage", "invoice", "charge", "receipt")
+EXIT_CODES = {"plain": 1, "retried": 2, "dropped": 3}
+"""Equal failures would form a group once their errors are read, and its closed cards have no buttons."""
 RETRY = {"retry": {"maximumRetries": 2, "initialDelay": 600, "maximumDelay": 600, "backoffMultiplier": 1}}
 
 
@@ -50,7 +52,8 @@ def make_chain(chain, folder, due, **invoice_keys):
     for before, step in zip((None, *STEPS), STEPS, strict=False):
         record = f"echo {step} $CRONSTABLE_SCHEDULED_AT >> {folder}/{chain}"
         timing = {"after": [f"{chain}-{before}"]} if before else {"schedule": f"{due:%S %M %H} * * * *"}
-        keys = {"command": f"test -e {folder}/mended && {record}", **invoice_keys} if step == "invoice" else {}
+        check = f"test -e {folder}/mended || exit {EXIT_CODES[chain]}"
+        keys = {"command": f"{check}; {record}", **invoice_keys} if step == "invoice" else {}
         yield {"name": f"{chain}-{step}", "command": record, **timing, **keys}
 
 

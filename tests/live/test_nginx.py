@@ -17,6 +17,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.remote.client import build_job_path, create_client
 from cronstable_builtin.remote.run import run_command
 from tests.integration.daemon import wait_until
@@ -119,9 +120,15 @@ def site(request, nginx, make_fleet, tmp_path, free_ports, monkeypatch):
     for node in fleet.nodes:
         node.start()
     wait_until(lambda: all(node.is_ready() for node in fleet.nodes), 90, "the nodes")
+    wait_until(lambda: all(map(knows_all_runs, fleet.nodes)), 60, "the updates of the other nodes")
     with running(nginx):
         wait_until(lambda: get(site.port, "/"), 30, "nginx")
         yield site
+
+
+def knows_all_runs(node):
+    summary = create_client(f"http://127.0.0.1:{node.port}", "token-of-ci").get(SummaryJson, "/summary")
+    return not summary["runs"].get("note")
 
 
 def test_people_and_pipelines_use_the_cluster_at_one_address(site):
