@@ -102,7 +102,7 @@ def _subtract_year(value: Any, since: float) -> Any:
 
 
 def _backdate(server: Any, since: float) -> None:
-    """Let the cluster and its jobs have begun a year earlier. The time of the last stop stays, so nothing is missed."""
+    """Date the start of the cluster and its jobs a year back. The last stop keeps its time, so nothing is missed."""
     tables = (("records", "stream", ("began", "jobs", "versions")), ("documents", "name", ("at",)))
     for table, column, keys in tables:
         for (old,) in server.query(f"SELECT data FROM cronstable_{table} WHERE {column} LIKE 'roster/%'"):

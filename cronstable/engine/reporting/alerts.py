@@ -243,7 +243,9 @@ class AlertSender(RunObserver):
         """
         known = self._incidents.known.get(self._name_incident(job))
         is_failing = known is not None and known.is_failing
-        if (has_news or is_failing) and (policy := self._find_policy(job)) is not None:
+        policy = self._find_policy(job)
+        may_change_alert = has_news or is_failing
+        if may_change_alert and policy is not None:
             self._submit(job, partial(self._drop_settled, job, policy))
         if (has_news or job.name in self._reports.pages) and self._find_hold(job) is None:
             self._pages.note_settled(job, self._list_known_rows(job))
@@ -254,7 +256,8 @@ class AlertSender(RunObserver):
         if incident is None or not incident.is_failing or (last := decode_run(job.name, incident.run)) is None:
             return incident
         known = self._list_known_rows(job)
-        if (run := next((row for row in known if settles(row, last)), None)) is None:
+        run = next((row for row in known if settles(row, last)), None)
+        if run is None:
             return incident
         if self._find_hold(job) is not None:
             # The job stays held, and no retry is left that could release it.
@@ -419,9 +422,8 @@ class AlertSender(RunObserver):
         since = min(first.finished_at, runs.failing_since or first.finished_at)
         opened = Incident(job.name, {}, since, self._now(), self._find_success_before(job, rows, since))
         opened = recount(opened, failed or [problem], encode_run(last, self._loaded.node))
-        has_succeeded_since = not failed and any(
-            each.finished_at > problem.finished_at for each in rows if each.kind in CLOSING
-        )
+        closing_times = [row.finished_at for row in rows if row.kind in CLOSING]
+        has_succeeded_since = not failed and max(closing_times, default=0.0) > problem.finished_at
         return replace(opened, streak=max(1, opened.streak), waits_for_repair=has_succeeded_since)
 
     def _has_hanging_run(self, job: Job) -> bool:

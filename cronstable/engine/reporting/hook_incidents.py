@@ -140,7 +140,8 @@ class HookIncidents:
 
         async def change(stored: Incident | None) -> Incident | None:
             incident = stored or self._make_incident(job)
-            owed = (report for hook, report in reports.items() if is_adopted or hook in incident.held)
+            held = reports.keys() if is_adopted else incident.held
+            owed = (report for hook, report in reports.items() if hook in held)
             due[:] = filter(None, owed)
             for report in due:
                 if self._opens_page(job, report.event):

@@ -88,7 +88,8 @@ class UntoldFinder:
         self._has_alert = {
             name: get_alert_policy(job.options) is not None for name, job in self._gate.configured.items()
         }
-        added = [name for name, has_alert in self._has_alert.items() if has_alert and not before.get(name)]
+        alerting = (name for name, has_alert in self._has_alert.items() if has_alert)
+        added = [name for name in alerting if not before.get(name)]
         now = self._host.clock.now().wall if added else 0.0
         for name in added:
             self._request(name, _Event.TURNED_ON if name in before else _Event.LOADED, now)

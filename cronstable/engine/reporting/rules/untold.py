@@ -18,7 +18,8 @@ def list_problems(job: Job, health: JobHealth, undone: Sequence[Series], node: s
     """Return the failures and misses that need a person, newest first. A blocked child sends no message of its own."""
     rows = [row for place, row in health.unrecovered if place in (None, node)]
     if health.to_repair:  # Otherwise a retry is still under way.
-        rows += (each.row for each in undone if each.row is not None and each.job == job.name)
+        own = (each.row for each in undone if each.job == job.name)
+        rows += filter(None, own)
     problems = (row for row in rows if _is_problem(job, row))
     return sorted(problems, key=lambda row: row.order, reverse=True)
 

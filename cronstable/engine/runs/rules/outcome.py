@@ -54,7 +54,7 @@ def _match_rules(
 
 
 def choose_outcome(options: JobOptions, exit_code: int, fail_reason: str | None) -> Outcome:
-    """Return the outcome of a run that has ended by itself. One of ``skipExitCodes`` excuses no other failure."""
+    """Return the outcome of a run that has ended by itself. A ``fail_reason`` wins over ``skipExitCodes``."""
     if fail_reason is not None:
         return Outcome.FAILURE
     return Outcome.SKIPPED if exit_code in options.skip_exit_codes else Outcome.SUCCESS
