@@ -30,6 +30,8 @@ TIMEOUT = 300
 """The seconds that one run of pytest may take."""
 CLEANUP_TIMEOUT = 20
 """The seconds that an interrupted pytest has to stop its servers."""
+IN_CI = ("-c", "pyproject.toml", "-m", "not (release or endurance)")
+"""The options of pytest that select the tests of CI. Only those can catch a fault."""
 
 
 class Fault(Struct, frozen=True, forbid_unknown_fields=True):
@@ -72,7 +74,7 @@ def write_source(path: Path, source: str) -> None:
 
 def find_failure(tree: Path, selection: str) -> str | None:
     """Run those of the selected tests that CI runs, and return the first that fails."""
-    options = ["-qx", "--tb=line", "--cache-clear", "-c", "pyproject.toml", "-m", "not (release or endurance)"]
+    options = ["-qx", "--tb=line", "--cache-clear", *IN_CI]
     # PYTHONPATH precedes the editable installs, also in the daemons that the tests start.
     sources = os.pathsep.join(map(str, [tree, *tree.glob("plugins/*/src")]))
     with tempfile.TemporaryFile("w+", errors="replace") as log:
