@@ -172,6 +172,7 @@ def test_each_namespace_with_kubernetes_jobs_gets_the_shipped_role(in_config):
     [
         ({"replicaCount": 3}, "replicaCount"),
         ({"antiAffinity": "hard"}, "preferred"),
+        ({"image": {"tag": 2.10}}, "tag"),  # YAML reads it as 2.1, which is another release.
         ({"config": {"cluster": None}}, "every replica runs every job"),
         ({"config": {"cluster": {"backend": "gossip"}}}, "gossip.tlsSecret"),
         ({**BACKENDS["gossip"], "replicas": 2}, "3 or 5"),

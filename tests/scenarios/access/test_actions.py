@@ -221,6 +221,18 @@ async def test_a_peer_sends_a_long_list_in_pages_and_is_missed_while_it_is_down(
         assert (result.code, (await type_in(a, "actions --json")).code) == (3, 3)
 
 
+@pytest.mark.parametrize("version", ["2.9.0", "2.10.0", "2.16.1"])
+@virtual
+async def test_the_list_is_complete_beside_a_node_that_records_actions(monkeypatch, version):
+    monkeypatch.setattr(self_description, "__version__", version)
+    async with StoreSite(*JOBS, tokens=TOKENS).running() as site:
+        a, b = await site.start_all()
+        await b.do(Resume("billing"))
+        await anyio.sleep(5)
+        actions, problems = await site.list_actions(a, "ops")
+        assert (len(actions), problems) == (1, [])
+
+
 @virtual
 async def test_the_list_is_incomplete_beside_an_old_node_and_without_a_store(monkeypatch):
     monkeypatch.setattr(self_description, "__version__", "2.6.0")

@@ -174,6 +174,7 @@ def test_a_fragment_can_declare_the_keys_of_a_notifier(add):
         ("Acme_Dist", ""),
         ("'acme-dist >= 1.9, <2'", ""),
         ("acme-dist>=2", "but the version is 1.10rc1"),
+        ("acme-dist==1.1.*", "but the version is 1.10rc1"),
         ("acme-dist>=1,<2", "write it in quotes"),
         ("'acme-dist[extra]'", "is not the name of a distribution"),
         ("acme", "write its distribution, `acme-dist`"),
