@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 from cronstable.model.finding import Problem
 from cronstable.model.job import JobOptions, Json
 
-API_VERSION: tuple[int, int] = (2, 9)
+API_VERSION: tuple[int, int] = (2, 10)
 """The major and minor version of ``cronstable.api``. A plugin written for another major version is refused.
 
 The API, the host and its plugins start at 2.0, because the public package index has an unrelated cronstable 1.x.
