@@ -26,6 +26,9 @@ from cronstable.model.printable import format_count, format_names
 from cronstable.system.text_files import MAX_CONFIG_BYTES
 
 _NAMED_JOBS: Final = 20
+_FOR_PRINTED_FILE: Final = (
+    "if you have imported without --into, as with 2.9, use that file instead: sed -n 's/^# leave: //p' FILE | sh -e"
+)
 _CONFIG_OPTION: Final = click.option(
     "-c", "--config", "path", default=DEFAULT_CONFIG, metavar="PATH", help="The service's configuration."
 )
@@ -58,7 +61,8 @@ def from_cron_command(context: click.Context, path: str) -> None:
     machine = machine.named_as_in(config.jobs)
     jobs = [job for job in config.jobs if _is_imported(job, machine.host)]
     if not jobs:
-        _refuse([f"{path} has no job that was imported on {machine.host}; run `import crontab --all --into {path}`"])
+        problem = f"{path} has no job that was imported on {machine.host}; run `import crontab --all --into {path}`"
+        _refuse([problem, _FOR_PRINTED_FILE])
     crontabs = _read_crontabs(machine, jobs)
     leaving = _find_active_lines(crontabs, jobs)
     problems = [*_check_service(machine), *_check_files(crontabs, jobs), *_check_jobs(config, machine, leaving)]

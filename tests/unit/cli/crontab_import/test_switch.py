@@ -1,6 +1,7 @@
 """``cronstable switch`` moves all lines or none, and finds those that are back."""
 
 import os
+import re
 import subprocess
 
 import pytest
@@ -71,6 +72,15 @@ def test_a_refusal_changes_nothing(imported, name, old, new, cause):
 def test_a_folder_without_imported_jobs_is_refused(server):
     server.write({"etc/cronstable.d/a.yaml": "jobs: []"})
     assert server.leave_cron().code == 1
+
+
+def test_the_refusal_of_a_printed_file_has_the_command_that_takes_its_lines_out(server):
+    server.write({"etc/cronstable.d/from-cron.yaml": server.print_all(DEBIAN | {ROOT: FILES[ROOT]}).out})
+    refusal = server.leave_cron()
+    assert (refusal.code, server.read(ROOT)) == (1, "@daily /backup\n")
+    command = re.search("sed .*", refusal.err)[0].replace("FILE", "from-cron.yaml")
+    subprocess.run(command, shell=True, cwd=server.folder, check=True)
+    assert server.read(ROOT) == f"{MARK}@daily /backup\n"
 
 
 def test_a_line_whose_job_was_deleted_stays(imported):
