@@ -1,5 +1,5 @@
 # CI runs `make test` and `make test-slow`. Both work on a fresh checkout. `make help` lists the other targets.
-# PYTHON is the interpreter for .venv and `make install`, version 3.11 or newer.
+# PYTHON is the interpreter for .venv, `make install` and `make compare`, version 3.11 or newer.
 
 PYTHON ?= python3
 VENV := .venv
@@ -31,7 +31,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install venv lint lint-ansible format typecheck quick test test-slow test-release test-newest coverage mutants pytest bench years endurance test-kubernetes test-apiserver test-pods bench-pods test-install test-image test-hosts dist snapshot-excused clean
+.PHONY: help install venv lint lint-ansible format typecheck quick test test-slow test-release test-newest coverage mutants pytest bench compare years endurance test-kubernetes test-apiserver test-pods bench-pods test-install test-image test-hosts dist snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -136,6 +136,10 @@ mutants: $(READY) ## plant each fault of tests/mutants and name the test that ca
 
 bench: $(READY) ## print the figures of the docs (40 minutes); select with BENCH_ARGS="idle --jobs 1000"
 	@PATH="$$PATH:$(KUBERNETES)/bin" $(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
+
+compare: $(READY) ## measure a burst, the start and an aged site in turns with COMMIT=...; fails on a ratio above 1.2
+	@$(CHECK_PYTHON)
+	@$(BIN)/python benchmarks/compare.py "$(COMMIT)" "$(PYTHON)" $(BENCH_ARGS)
 
 # How often `make endurance` repeats the live tests.
 REPEATS ?= 50

@@ -10,7 +10,7 @@ import signal
 import statistics
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
@@ -178,23 +178,25 @@ def print_table(scenario: Scenario, options: argparse.Namespace) -> bool:
     """Measure a scenario and print its Markdown table. Return False if the first program failed."""
     labels = [[label] for label in ("cronstable", *options.beside)] if options.beside else [[]]
     header = [scenario.unit, *(["Program"] if options.beside else []), *scenario.columns]
-    _print_row(header)
+    print_row(header)
     print("|--:" * len(header) + "|")
     complete = True
     for jobs, results in measure_sizes(scenario, options):
         complete &= not isinstance(results[0], str)
         for label, result in zip(labels, results, strict=True):
-            cells = [result] if isinstance(result, str) else [_format_number(value) for value in result]
-            _print_row([f"{jobs:,}", *label, *cells, *[""] * (len(scenario.columns) - len(cells))])
+            cells = [result] if isinstance(result, str) else [format_number(value) for value in result]
+            print_row([f"{jobs:,}", *label, *cells, *[""] * (len(scenario.columns) - len(cells))])
     print(f"\nLoad average: {os.getloadavg()[0]:.1f}")
     return complete
 
 
-def _print_row(cells: Iterable[str]) -> None:
+def print_row(cells: Iterable[str]) -> None:
+    """Print a row of a Markdown table."""
     print("|", " | ".join(cell.replace("|", "\\|") for cell in cells), "|", flush=True)
 
 
-def _format_number(value: float) -> str:
+def format_number(value: float) -> str:
+    """Return a figure as text. Only a figure below ten has decimals, and a count has none."""
     return f"{value:,.0f}" if isinstance(value, int) or value >= 10 else f"{value:.2f}"
 
 
@@ -218,8 +220,8 @@ def _find_program(text: str) -> str:
     return path
 
 
-def parse_options() -> argparse.Namespace:
-    """Parse the command line."""
+def parse_options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
+    """Parse ``arguments``, or else the command line."""
     parser = argparse.ArgumentParser(description=__doc__)
     add, own = parser.add_argument, str(Path(sys.executable).with_name("cronstable"))
     add("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)} (default: all these), or memory")
@@ -232,7 +234,7 @@ def parse_options() -> argparse.Namespace:
     add("--due", type=_parse_count, default=1000, help="the number of jobs in a burst (default: 1000)")
     add("--bursts", type=_parse_count, default=5, help="the number of bursts for a runner (default: 5)")
     add("--signal", choices=("KILL", "TERM", "STOP"), default="KILL", help="what the leader is sent (default: KILL)")
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
     if unknown := set(options.scenarios).difference(SCENARIOS, LONG):
         parser.error(f"unknown scenario {min(unknown)!r}; choose from {', '.join((*SCENARIOS, *LONG))}")
     return options
