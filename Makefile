@@ -25,6 +25,8 @@ IN_MAKE_QUICK := $(IN_PROCESS) and (scenario or not slow)
 # Without -c, pytest would take the settings of a plugin whose folder is selected, and skip conftest.py.
 PYTEST_OPTIONS := -c pyproject.toml --dist loadfile --no-loadscope-reorder
 PYTEST = $(BIN)/python -m pytest $(PYTEST_OPTIONS)
+# For tests that run for many minutes. Printing the stacks of a test that is only slow can crash it.
+LONG_PYTEST = $(BIN)/python -m pytest -o faulthandler_timeout=1800
 MAKEFLAGS += --no-print-directory
 # The tests start hundreds of daemons. Without cached bytecode, each one would compile all the sources.
 unexport PYTHONDONTWRITEBYTECODE
@@ -106,7 +108,7 @@ test-slow: $(READY) ## run the other tests of CI: real daemons, servers and brow
 	$(PYTEST) -n $(WORKERS) -m "not (($(IN_MAKE_TEST)) or release)" $(PYTEST_ARGS)
 
 test-release: $(READY) ## run the tests that repeat others on more seeds, set-ups or real backends; CI leaves them out
-	$(PYTEST) -n $(WORKERS) -m release $(PYTEST_ARGS)
+	$(LONG_PYTEST) $(PYTEST_OPTIONS) -n $(WORKERS) -m release $(PYTEST_ARGS)
 ifeq ($(PYTEST_ARGS),)
 	$(MAKE) test-newest
 endif
@@ -153,9 +155,6 @@ YEARS ?= 10
 
 years: $(READY) ## ten simulated cluster-years under faults, in two processes (about ten minutes)
 	$(BIN)/python -m cronstable simulate -c tests/cases/simulator/year.yaml --years $(YEARS) --backend each --faults all --fault-every 9000 --fault-spell 3 --failing 0.05
-
-# These tests run for many minutes. Printing the stacks of a test that is only slow can crash it.
-LONG_PYTEST = $(BIN)/python -m pytest -o faulthandler_timeout=1800
 
 # Each step is a target, so that a step that failed can be repeated alone.
 ENDURANCE_STEPS := endurance-faults endurance-simulator endurance-seeds endurance-repeats
