@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import math
 import os
 import subprocess
 import sys
@@ -41,9 +42,16 @@ class Row:
     blocks: bool
 
 
+def compute_ratio(old: float, new: float) -> float:
+    """Return ``new`` divided by ``old``. Either can be 0, because the kernel counts CPU time in ticks."""
+    if old:
+        return new / old
+    return math.inf if new else 1.0
+
+
 def judge(figure: str, old: float, new: float, noise: float) -> Row:
     """Return a figure's row. A ratio above the limit blocks, unless the difference is within the noise."""
-    ratio = new / old
+    ratio = compute_ratio(old, new)
     cells = (figure, bench.format_number(old), bench.format_number(new), f"{ratio:.2f}")
     if ratio <= LIMIT:
         return Row((*cells, ""), blocks=False)
@@ -55,7 +63,7 @@ def judge(figure: str, old: float, new: float, noise: float) -> Row:
 def list_rows(
     title: str, columns: Sequence[str], noises: Mapping[str, float], old: bench.Result, new: bench.Result
 ) -> list[Row]:
-    """Return a row for each column in ``noises``, or a single row that blocks if a measurement failed."""
+    """Return a row for each column that ``noises`` names. If a measurement has failed, return one row that blocks."""
     if isinstance(old, str) or isinstance(new, str):
         reasons = [result if isinstance(result, str) else "" for result in (old, new)]
         return [Row((title, *reasons, "", "**failed**"), blocks=True)]
@@ -67,7 +75,7 @@ def list_rows(
 
 
 def measure_rows(old_program: str, new_program: str, overrides: Sequence[str]) -> Iterator[Row]:
-    """Yield the rows of ``PLAN``. ``overrides`` are further arguments of ``make bench``."""
+    """Run each scenario of ``PLAN`` on both programs, and yield its rows. ``overrides`` are options of ``bench.py``."""
     for arguments, noises in PLAN.items():
         programs = ("--program", old_program, "--beside", new_program)
         options = bench.parse_options([*arguments.split(), *overrides, *programs])
@@ -90,7 +98,7 @@ def unpack(commit: str, tree: Path) -> None:
 
 
 def install(python: str, tree: Path, prefix: Path) -> str:
-    """Install a source tree as its ``make install`` does, and return the program."""
+    """Install a source tree with its own installer, and return the path of its ``cronstable`` command."""
     environ = {**os.environ, "PREFIX": str(prefix), "PLUGINS": PLUGINS}
     done = subprocess.run([python, "-I", tree / INSTALLER], env=environ, stdout=subprocess.DEVNULL, check=False)
     if done.returncode:

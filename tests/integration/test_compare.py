@@ -42,6 +42,9 @@ def run(compare, monkeypatch):
         (6.0, 3.0, "0.50", "", False),
         (0.01, 0.05, "5.00", "within the noise", False),
         (0.01, 3.0, "300.00", "**above 1.2**", True),
+        (0.0, 0.0, "1.00", "", False),
+        (0.0, 0.01, "inf", "within the noise", False),
+        (0.0, 3.0, "inf", "**above 1.2**", True),
     ],
 )
 def test_a_ratio_above_the_limit_blocks_unless_the_difference_is_noise(compare, old, new, ratio, verdict, blocks):
