@@ -31,6 +31,7 @@ RELEASES = {
     "2.7.0": "915c0f7b",
     "2.8.0": "97b5533c",
     "2.9.0": "b729764d",
+    "2.10.0": "3ad36d14",
 }
 """The commit of each release, oldest first."""
 LAST_RELEASE = list(RELEASES)[-1]
