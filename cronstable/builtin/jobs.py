@@ -47,7 +47,12 @@ _PARAM_KEYS: Final = {
     "default": string("The value of scheduled runs, and of manual runs that give none. Required.", "eu"),
     "choices": define("array", "The allowed values.", ["eu", "us"], items={"type": "string"}, minItems=1),
     "description": string("What the parameter means.", "The region to export."),
-    "secret": flag("If true, the value is never shown or stored, and `default` is optional.", False),
+    "secret": define(
+        "boolean",
+        "If true, the value is never shown or stored, and `default` is optional. A parameter without `choices` is "
+        "secret by default if its name has `password`, `secret` or `token`, and its runner allows secrets.",
+        True,
+    ),
 }
 _PARAMS: Final = define(
     "object",

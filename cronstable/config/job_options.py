@@ -17,7 +17,7 @@ from cronstable.config.merge import Layer, deep_merge
 from cronstable.config.problems import HostProblem, LookupProblem, classify_read_error
 from cronstable.config.report_sections import check_observer, check_reporters
 from cronstable.config.shell_text import hint_at_home
-from cronstable.config.validation.accounts import check_accounts
+from cronstable.config.validation.accounts import check_accounts, is_other_user
 from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.run_results import check_output_texts, check_skip_codes, has_exit_codes
 from cronstable.config.validation.secrets import check_secret_file
@@ -132,8 +132,12 @@ class OptionsBuilder(Struct):
 
     def _prepare(self, merged: Mapping[str, Json]) -> JobSettings:
         fields: dict[str, object] = {_FIELD_BY_KEY[key]: value for key, value in merged.items() if key in _FIELD_BY_KEY}
+        user = merged.get("user")
+        fields["has_other_user"] = isinstance(user, str | int) and is_other_user(user)
+        fields["hides_params_by_name"] = True
         for name in self.plugins.runners.keys() & merged.keys():
             backend = self.plugins.runners[name].descriptor
+            fields["hides_params_by_name"] = not backend.durable  # A durable runner can keep no parameter secret.
             fields.setdefault("capture_stdout", backend.capture_stdout)
             merged = {**merged, name: _drop_defaults(backend.schema, merged[name])}
             if not has_exit_codes(backend) and "jobs[].skipExitCodes" not in self.plugins.overridden:

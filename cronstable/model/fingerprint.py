@@ -18,7 +18,7 @@ from typing import TypeAlias
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule_text
 from cronstable.cron.lint import get_zone_name
-from cronstable.model.job import SECRET_SOURCES, Job, JobOptions, Json, read_key
+from cronstable.model.job import MASK, SECRET_SOURCES, Job, JobOptions, Json, read_key
 from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS, InId
 from cronstable.model.policies import RETRY_DEFAULTS
 
@@ -153,12 +153,17 @@ def _dump_options(options: JobOptions, env: list[str], rule_keys: Mapping[str, J
     if rule_keys:
         document["rules"] = _redact_sources(dict(rule_keys))
     if params := options.params:
-        defaults = options.mask_params(options.fill_params(()).items())
-        document["params"] = {name: [default, params[name].get("choices")] for name, default in defaults}
+        document["params"] = {name: _normalise_param(param) for name, param in params.items()}
     for hook in ("onFailure", "onPermanentFailure", "onSuccess"):
         if canonical := _normalise_hook(options.raw.get(hook)):
             document[hook] = canonical
     return dump_canonical(_normalise_numbers(document))
+
+
+def _normalise_param(param: Mapping[str, Json]) -> Json:
+    """Return a parameter's default and choices. Only a written ``secret`` hides the default, as on every node."""
+    default = MASK if param.get("secret") else param.get("default", "")
+    return [default, param.get("choices")]
 
 
 def _normalise_runner(section: Json) -> Json:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -31,6 +32,7 @@ SECRET_SOURCES = frozenset({"value", "fromFile", "fromEnvVar"})
 """The keys of a mapping that configures a secret."""
 
 _NO_KEYS: Final[Mapping[str, Json]] = MappingProxyType({})
+_SECRET_PARAM_NAME: Final = re.compile("password|secret|token", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +45,8 @@ class JobOptions:
     ``rule_keys``: the settings of the job's admission rules, for the job-set ID and the job's definition.
     ``secret_files``: the name and the file of each variable that comes ``fromFile``. ``environment`` has the others.
     ``is_stdout_implied``: the job has no ``captureStdout``, so ``capture_stdout`` is true only with a log store.
+    ``has_other_user``: ``user`` names another user than the daemon's own.
+    ``hides_params_by_name``: a parameter whose name suggests a secret is one. A runner may rule that out.
 
     The properties read ``raw``. They return the key's default if it is missing there or overridden.
     """
@@ -73,6 +77,8 @@ class JobOptions:
     rule_keys: Mapping[str, Json] = field(default_factory=lambda: _NO_KEYS)
     secret_files: tuple[tuple[str, str], ...] = ()
     is_stdout_implied: bool = field(default=False, compare=False, repr=False)
+    has_other_user: bool = field(default=False, repr=False)
+    hides_params_by_name: bool = field(default=False, compare=False, repr=False)
 
     @property
     def archive_output(self) -> bool:
@@ -142,8 +148,10 @@ class JobOptions:
 
     @property
     def inherits_environment(self) -> bool:
-        """True if the job gets all variables of the daemon."""
-        return bool(self._read("inheritEnvironment"))
+        """True if the job gets all variables of the daemon. By default, a job of another user does not."""
+        if "inheritEnvironment" not in self.raw or "inheritEnvironment" in self.overridden:
+            return not self.has_other_user
+        return bool(self.raw["inheritEnvironment"])
 
     @property
     def imported_from(self) -> Mapping[str, str]:
@@ -197,12 +205,23 @@ class JobOptions:
     @property
     def secret_params(self) -> list[str]:
         """The names of the parameters whose values are never shown or stored."""
-        return [name for name, param in self.params.items() if param.get("secret")]
+        return [name for name, param in self.params.items() if self._is_secret_param(name, param)]
+
+    def _is_secret_param(self, name: str, param: Mapping[str, Any]) -> bool:
+        if "secret" in param:
+            return bool(param["secret"])
+        if "choices" in param:
+            return False  # The file shows each value.
+        return self.hides_params_by_name and _SECRET_PARAM_NAME.search(name) is not None
 
     def mask_params(self, values: Iterable[tuple[str, str]]) -> tuple[tuple[str, str], ...]:
         """Return the (name, value) pairs with a placeholder for each secret value."""
         secret = self.secret_params
         return tuple((name, MASK if name in secret else value) for name, value in values)
+
+    def has_masked_param(self, values: Iterable[tuple[str, str]]) -> bool:
+        """Return True if one of the (name, value) pairs has the placeholder of ``mask_params``."""
+        return any(value == MASK and name in self.secret_params for name, value in values)
 
     def fill_params(self, given: Iterable[tuple[str, str]]) -> dict[str, str]:
         """Return the value of each parameter in a run that was ``given`` these values."""

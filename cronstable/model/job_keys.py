@@ -246,7 +246,11 @@ _BASICS: Final = (
     JobKey(
         "inheritEnvironment",
         InId.UNLESS_DEFAULT,
-        _flag("Pass the daemon's variables to the job. If false, it gets only the locale, and a fixed `PATH`."),
+        {
+            "type": "boolean",
+            "description": "Pass the daemon's variables to the job. If false, it gets only the locale, and a fixed "
+            "`PATH`. The default is false if `user` names another user than the daemon's.",
+        },
         default=True,
         overridable=True,
     ),

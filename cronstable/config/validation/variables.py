@@ -11,7 +11,6 @@ from msgspec import Struct, field
 from cronstable.config.jobs import JobCollector
 from cronstable.config.merge import Layer, find_variable, locate
 from cronstable.config.shell_text import is_variable
-from cronstable.config.validation.inherited_secrets import check_inherited_secrets
 from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Job, JobOptions
@@ -41,7 +40,7 @@ class VariableChecks(Struct):
             self._references.setdefault((file, path[:length]), []).append((path[length:], name))
 
     def check(self, jobs: Sequence[Job]) -> None:
-        """Report the advisories for these jobs, and the secrets that any job inherits."""
+        """Report the advisories for these jobs."""
         by_options: dict[int, list[tuple[str, Problem]]] = {}
         for job in jobs:
             options = job.options
@@ -58,11 +57,6 @@ class VariableChecks(Struct):
             self._check_secret_files(job)
             if self._references or len(options.environment) > 1:
                 self._check_layers(job, with_defaults=is_first)
-        check_inherited_secrets(self.job_set, self._list_references(), self.environ)
-
-    def _list_references(self) -> Iterator[tuple[str, KeyPath, str]]:
-        for (file, prefix), references in self._references.items():
-            yield from ((file, (*prefix, *path), name) for path, name in references)
 
     def _check_secret_files(self, job: Job) -> None:
         """Report the secret files of ``defaults`` that the job's runner does not get. Its own are errors."""

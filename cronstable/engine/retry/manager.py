@@ -317,7 +317,7 @@ class RetryManager(RunObserver):
         is_in_doubt = record.claimed_from is None or not self._job_checks.is_owner(job)
         self._saved.adopt(job, record, is_stored=is_stored, is_in_doubt=is_in_doubt)
         self._sequences.resume(job, failed, Resumed(first, read_retry_policy(job.options.raw), planned.attempt, delay))
-        if any(param in job.options.secret_params for param, _ in first.params):
+        if job.options.has_masked_param(first.params):
             self._sequence_ending.end(name, EndReason.SECRETS_GONE)
         elif self._loaded.stopping:
             self._sequence_ending.end(name, EndReason.STOPPING)

@@ -311,7 +311,7 @@ class Launcher:
         self._notify(RunObserver.on_starting, active.job, active.key, variables)
         fence = None if claim is None else claim.fence
         variables |= build_variables(active.job, active.key, self._loaded.node, active.first_run_id, fence)
-        if any(name in active.job.options.secret_params for name, _ in active.key.params):
+        if active.job.options.has_masked_param(active.key.params):
             variables |= self._secrets[active.first_run_id or active.key.run_id]
         return RunRequest(active.key, active.job, active.cancellation, variables, active.first_run_id)
 

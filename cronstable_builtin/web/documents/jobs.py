@@ -226,6 +226,9 @@ def _describe_definition(job: Job) -> JobExtrasJson:
         entry["params"] = [
             cast("ParamJson", {"name": name, **options.params[name], "default": default}) for name, default in defaults
         ]
+        for param in entry["params"]:
+            if param["name"] in options.secret_params:
+                param["secret"] = True
     if job.runner is not None:
         entry["runner"] = job.runner
     elif options.priority != "normal":
