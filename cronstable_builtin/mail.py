@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from email.utils import format_datetime, getaddresses
+from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, structs
@@ -56,7 +57,10 @@ SCHEMA = reporter(
     smtpHost=text(f"The mail server, or the path of a program such as `{SENDMAIL}`. Defaults to `localhost`."),
     smtpPort={"type": "integer", "minimum": 1, "maximum": 65535, "default": 25, "description": "The SMTP port."},
     tls={"type": "boolean", "default": False, "description": "Connect with TLS (port 465)."},
-    starttls={"type": "boolean", "default": False, "description": "Upgrade to TLS with STARTTLS (port 587)."},
+    starttls={
+        "type": "boolean",
+        "description": "Upgrade to TLS with STARTTLS (port 587). By default, only a login to another machine does.",
+    },
     validate_certs={"type": "boolean", "default": True, "description": "Check the server's certificate."},
     html={"type": "boolean", "default": False, "description": "Treat `body` as HTML and escape the values in it."},
     username=text("The user name for the mail server. The login follows the TLS handshake."),
@@ -78,7 +82,7 @@ _MAILTO_SCHEMA = reporter(
 class MailSettings(Struct, frozen=True):
     """The parsed ``mail`` or ``mailto`` section. ``server`` is a host, or the path of sendmail.
 
-    ``is_of_owner``: sendmail runs as the job's user.
+    ``is_of_owner``: sendmail runs as the job's user. ``protects_login``: a login turns STARTTLS on.
     """
 
     sender: str
@@ -93,10 +97,15 @@ class MailSettings(Struct, frozen=True):
     password: SecretSource | None
     templates: tuple[tuple[str, str], ...]
     is_of_owner: bool = False
+    protects_login: bool = False
 
     @property
     def uses_sendmail(self) -> bool:
         return self.server.startswith("/")
+
+    @property
+    def may_encrypt(self) -> bool:
+        return self.tls or self.starttls or self.protects_login
 
 
 @hookimpl
@@ -156,10 +165,12 @@ def parse(section: Section) -> MailSettings | None:
     password = None
     if "password" in section:
         password = SecretSource.of(section["password"]) or SecretSource("")
+    server = str(section.get("smtpHost") or "localhost")
+    has_chosen = section.get("tls") is True or section.get("starttls") is not None
     return MailSettings(
         sender=str(section["from"]),
         receivers=receivers,
-        server=str(section.get("smtpHost") or "localhost"),
+        server=server,
         port=port if isinstance(port, int) else 25,
         tls=section.get("tls") is True,
         starttls=section.get("starttls") is True,
@@ -168,7 +179,16 @@ def parse(section: Section) -> MailSettings | None:
         username=username if isinstance(username, str) and username else None,
         password=password,
         templates=texts,
+        protects_login=bool(username) and not has_chosen and not _is_local(server),
     )
+
+
+def _is_local(server: str) -> bool:
+    """Return True for sendmail and for loopback. Any other name may lead to another machine."""
+    try:
+        return ip_address(server).is_loopback
+    except ValueError:
+        return server.startswith("/") or server.lower() == "localhost"
 
 
 def parse_mailto(section: Section) -> MailSettings | None:
@@ -211,12 +231,12 @@ def _qualify(address: str) -> str:
 
 
 def check(settings: MailSettings) -> Iterator[Problem]:
-    """Yield advisories for a server or a port that cannot work, and for a password that is exposed or unused."""
+    """Yield advisories for a server or a port that cannot work, and for a password that is missing or unused."""
 
     def advise(key: str, message: str, hint: str) -> Problem:
         return Problem((key,), message, Severity.ADVISORY, hint=hint)
 
-    port, is_encrypted = settings.port, settings.tls or settings.starttls
+    port = settings.port
     if re.fullmatch(r"\w+://.*|[^:]+:\d+", settings.server):
         yield advise("smtpHost", "is not a host name", "write only the name, and put the port into `smtpPort`")
     if port == 465 and not settings.tls:
@@ -225,7 +245,7 @@ def check(settings: MailSettings) -> Iterator[Problem]:
     elif port in (25, 587) and settings.tls:
         hint = "set `starttls: true` in place of `tls`, or `smtpPort: 465`"
         yield advise("tls", f"port {port} does not begin with TLS", hint)
-    elif port == 587 and not is_encrypted:
+    elif port == 587 and not settings.may_encrypt:
         yield advise("smtpPort", "port 587 expects STARTTLS, and `starttls` is off", "set `starttls: true`")
     if settings.username is not None and settings.password is None:
         yield advise("username", "logs in with an empty password", "add `password`, or remove `username`")
@@ -233,9 +253,6 @@ def check(settings: MailSettings) -> Iterator[Problem]:
         return
     if settings.username is None:
         yield advise("password", "has no effect without `username`", "add `username`")
-    elif not is_encrypted:
-        hint = "set `starttls: true`, or `tls: true` for port 465"
-        yield advise("password", "would be sent without encryption", hint)
 
 
 def list_variables(settings: MailSettings) -> Iterator[str]:
@@ -284,8 +301,7 @@ class Mail:
         self._host = host
         self._plain = plain
         self._html = html
-        is_encrypted = settings.tls or settings.starttls
-        self._tls = load_system_cas() if is_encrypted and settings.validate_certs else None
+        self._tls = load_system_cas() if settings.may_encrypt and settings.validate_certs else None
         # These two differ in the copy that resends a mail to its deferred recipients.
         self._recipients = settings.receivers
         self._refusals: tuple[str, ...] = ()
@@ -398,7 +414,10 @@ class Mail:
         # An empty password switches the login off.
         username = None if settings.password is not None and password is None else settings.username
         login = None if username is None else (username, password or "")
-        session = SmtpSession(f"{settings.server}:{settings.port}", settings.tls, settings.starttls, login)
+        starttls = settings.starttls
+        if settings.protects_login:
+            starttls = login is not None
+        session = SmtpSession(f"{settings.server}:{settings.port}", settings.tls, starttls, login)
         try:
             replies, words = await aiosmtplib.send(
                 mail,
@@ -409,7 +428,7 @@ class Mail:
                 username=username,
                 password=password if username is not None else None,
                 use_tls=settings.tls,
-                start_tls=settings.starttls,
+                start_tls=starttls,
                 validate_certs=settings.validate_certs,
                 tls_context=self._tls,
                 timeout=SMTP_TIMEOUT,

@@ -73,7 +73,7 @@ class SmtpSession(Struct, frozen=True):
             return "the connection is refused; check `smtpHost` and `smtpPort`"
         words = self.quote(str(error)).rstrip(".")
         if "STARTTLS extension" in words:
-            return "the server does not offer STARTTLS; check `smtpPort`, or remove `starttls`"
+            return "the server does not offer STARTTLS; check `smtpPort`, or send in the clear with `starttls: false`"
         if "AUTH extension" in words:
             if self.tls or self.starttls:
                 return "the server offers no login; check `smtpPort`, or remove `username`"

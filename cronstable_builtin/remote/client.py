@@ -323,7 +323,7 @@ class NodeClient:
             return ConnectionLost(f"{self.label} does not answer within {timeout:g} s")
         hint = "; is the daemon running?" if isinstance(error, ConnectionRefusedError | FileNotFoundError) else ""
         if isinstance(error, PermissionError):
-            hint = "; use sudo, or join the daemon's group"
+            hint = "; use sudo"
         if isinstance(error, ssl.SSLCertVerificationError):
             hint = "; use --url with a name that the certificate has, and name a private CA in SSL_CERT_FILE"
             if error.verify_code in _DATE_ERRORS:

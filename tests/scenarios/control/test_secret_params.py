@@ -152,3 +152,18 @@ async def test_a_token_of_a_plugin_is_masked_and_plain_settings_are_not(monkeypa
         await node.do(StartRun("job"))
         await anyio.sleep(30)
         assert node.get_rows()[0].stderr == "[redacted] 3600 1000 false /srv name [redacted]\n"
+
+
+@virtual
+async def test_a_stored_retry_keeps_its_value_when_the_parameter_becomes_secret():
+    job = {"name": "job", "command": "true", "schedule": "@manual", "onFailure": {"retry": RETRY}}
+    async with Fleet({**job, "params": {"TOKEN": {"default": "", "secret": False}}}, state="local").running() as fleet:
+        fleet.failing.add("job")
+        node = await fleet.start()
+        await node.do(StartRun("job", None, None, (("TOKEN", "given-4711"),)))
+        await anyio.sleep(5)
+        await node.stop()
+        fleet.jobs = [{**job, "params": {"TOKEN": {"default": ""}}}]
+        node = await fleet.start(wait=20)
+        assert [start.env["TOKEN"] for start in fleet.starts] == ["given-4711"] * 2
+        assert node.get_rows()[-1].param_values == (("TOKEN", "[redacted]"),)

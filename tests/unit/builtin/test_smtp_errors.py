@@ -5,6 +5,7 @@ import ssl
 from base64 import b64encode
 from contextlib import asynccontextmanager, suppress
 
+import aiosmtplib
 import anyio
 import pytest
 import trustme
@@ -66,7 +67,7 @@ def fail(fake_host, make_report):
         ({"": None}, {}, "no greeting; if this port expects TLS from the start, set `tls: true`", True),
         ({"": "+OK POP3 ready"}, {}, "check `smtpHost` and `smtpPort`", False),
         ({}, {"tls": True}, "set `starttls: true` in place of `tls`", True),
-        ({}, {"starttls": True}, "does not offer STARTTLS; check `smtpPort`, or remove `starttls`", True),
+        ({}, {"starttls": True}, "does not offer STARTTLS; check `smtpPort`, or send in the clear with", True),
         ({"EHLO": "550 who?", "HELO": "550 who?"}, {}, 'refuses the greeting (550): "who?"', False),
         ({"EHLO": "250-test\r\n250 STARTTLS"}, LOGIN, "no login without encryption; set `starttls: true`", True),
         ({"AUTH": "538 not like this"}, LOGIN, "set `starttls: true`", False),
@@ -102,3 +103,30 @@ async def test_a_closed_port_is_named(fail):
         bound.bind(("127.0.0.1", 0))
         error = await fail(bound.getsockname()[1])
     assert str(error).endswith("the connection is refused; check `smtpHost` and `smtpPort`")
+
+
+@pytest.mark.parametrize(
+    ("keys", "starttls"),
+    [
+        ({"smtpHost": "mail.test", **LOGIN}, True),
+        ({"smtpHost": "192.0.2.25", "username": "cron"}, True),
+        ({"smtpHost": "localhost.test", **LOGIN}, True),
+        ({"smtpHost": "mail.test", **LOGIN, "starttls": False}, False),
+        ({"smtpHost": "mail.test", **LOGIN, "tls": True}, False),
+        ({"smtpHost": "mail.test", **LOGIN, "password": {"value": ""}}, False),
+        ({"smtpHost": "mail.test"}, False),
+        ({"smtpHost": "::1", **LOGIN}, False),
+        ({"smtpHost": "localhost", **LOGIN}, False),
+    ],
+)
+async def test_a_login_to_another_machine_uses_starttls(fail, monkeypatch, keys, starttls):
+    asked = []
+
+    async def send(mail, *, start_tls, **_):
+        asked.append(start_tls)
+        raise aiosmtplib.SMTPConnectError("failed") from ssl.SSLCertVerificationError()
+
+    monkeypatch.setattr(aiosmtplib, "send", send)
+    monkeypatch.setattr(ssl.SSLCertVerificationError, "verify_message", "expired", raising=False)
+    assert (await fail(587, **keys)).retry
+    assert asked == [starttls]

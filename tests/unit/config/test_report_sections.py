@@ -179,7 +179,7 @@ LOGIN = "username: cron, password: {value: sesame}"
         ("smtpPort: 587", [("smtpPort", "set `starttls: true`")]),
         ("smtpPort: 587, tls: true", [("tls", "set `starttls: true` in place of `tls`, or `smtpPort: 465`")]),
         ("tls: true", [("tls", "set `starttls: true` in place of `tls`, or `smtpPort: 465`")]),
-        (LOGIN, [("password", "set `starttls: true`, or `tls: true` for port 465")]),
+        (f"smtpHost: mail.test, smtpPort: 587, {LOGIN}", []),
         ("smtpHost: '::1'", []),
         ("smtpHost: 'mail.test:25'", [("smtpHost", "write only the name, and put the port into `smtpPort`")]),
         ("smtpHost: 'smtp://mail.test'", [("smtpHost", "write only the name, and put the port into `smtpPort`")]),
