@@ -16,8 +16,6 @@ _BUILTINS: Final = (
     "wait while"
 )
 _CLOSERS: Final = {"'": "'", '"': '"', "`": "`", "$(": ")", "(": ")", "${": "}"}
-_WORD: Final = r"""[<>]&\S?|[;&|(]+|[<>]+|(?:[^\s;&|()<>"']|"[^"]*"|'[^']*')+"""
-_FILE_NAME: Final = r"(?:\w[\w-]*/)*\w[\w.-]*\.(?:sh|py|php|pl|rb|js|jar|sql|log|txt|csv|json|ya?ml|conf|ini|t?gz|zip)"
 _COMMON_VARIABLE: Final = re.compile(r"\w*PATH|HOME|USER|LOGNAME|HOSTNAME|PWD|TMPDIR|LANG|CRONSTABLE_\w+")
 
 
@@ -64,24 +62,3 @@ def remove_quoted(command: str) -> tuple[str, str | None]:
         elif inside != '"':
             kept.append(token)
     return "".join(kept), opened[-1] if opened else None
-
-
-def uses_relative_path(command: str) -> bool:
-    """Return True if the command seems to name a file in the directory where it starts."""
-    previous = ";"
-    for match in re.finditer(_WORD, command.partition("\n")[0].removeprefix("{ ")):
-        word = match[0].strip("\"'")
-        is_program = previous[0] in ";&|("
-        if match[0].startswith("#"):
-            break
-        if previous in ("cd", "pushd"):
-            return re.match(r"[\w.]", word) is not None
-        if previous in ("<", ">", ">>"):
-            pattern = r"[\w.].*"
-        else:
-            pattern = r"[\w.-]+/.*" if is_program else rf"(?:\S+=)?\.\.?(?:/.*)?|{_FILE_NAME}"
-        if re.fullmatch(pattern, word):
-            return True
-        if not (is_program and "=" in word):
-            previous = match[0]
-    return False

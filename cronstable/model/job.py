@@ -45,6 +45,7 @@ class JobOptions:
     ``rule_keys``: the settings of the job's admission rules, for the job-set ID and the job's definition.
     ``secret_files``: the name and the file of each variable that comes ``fromFile``. ``environment`` has the others.
     ``is_stdout_implied``: the job has no ``captureStdout``, so ``capture_stdout`` is true only with a log store.
+    ``starts_in_home``: the job has no ``working_directory``, and starts in its ``HOME`` if a run can enter that.
     ``has_other_user``: ``user`` names another user than the daemon's own.
     ``hides_params_by_name``: a parameter whose name suggests a secret is one. A runner may rule that out.
 
@@ -77,6 +78,7 @@ class JobOptions:
     rule_keys: Mapping[str, Json] = field(default_factory=lambda: _NO_KEYS)
     secret_files: tuple[tuple[str, str], ...] = ()
     is_stdout_implied: bool = field(default=False, compare=False, repr=False)
+    starts_in_home: bool = False
     has_other_user: bool = field(default=False, repr=False)
     hides_params_by_name: bool = field(default=False, compare=False, repr=False)
 

@@ -307,6 +307,8 @@ def _describe_work(job: Job, mask: Callable[[str], str]) -> dict[str, str]:
         return {"runner": job.runner, "command": command, "settings": mask(section)}
     shell = (options.shell or "/bin/sh") if isinstance(job.command, str) else "none"
     directory = options.working_directory or f"{os.getcwd()} (a daemon uses its own; set `workingDirectory`)"
+    if options.starts_in_home:
+        directory = "$HOME, or the daemon's own if the job cannot enter that"
     return {"command": command, "shell": shell, "user": _name_user(job), "directory": mask(directory)}
 
 

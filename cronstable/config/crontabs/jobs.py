@@ -1,4 +1,8 @@
-"""Turns a crontab into jobs, and warns where they behave differently than under cron."""
+"""Turns a crontab into jobs that have cron's time zone and working directory.
+
+Without ``LIKE_CRON``, a job differs from that of ``LIKE_CRON=0`` only where its times do. So the other jobs have the
+digests and the stored versions that they had in release 2.10. ``LIKE_CRON=1`` writes the zone and the home into all.
+"""
 
 from __future__ import annotations
 
@@ -6,8 +10,8 @@ import os.path
 import re
 from collections.abc import Iterator
 from dataclasses import replace
+from datetime import tzinfo
 from functools import cached_property
-from typing import Final
 
 from cronstable.config.crontabs.reader import (
     AT_EACH_START,
@@ -20,15 +24,12 @@ from cronstable.config.crontabs.reader import (
 from cronstable.config.job_options import JobSettings
 from cronstable.config.jobs import JobCollector
 from cronstable.config.problems import MachineProblem, note_skipped_check
-from cronstable.config.shell_text import uses_relative_path
-from cronstable.config.validation.host_zone import HOST_ZONE
-from cronstable.config.zones import find_local_zone, find_unknown_tz, list_offsets
+from cronstable.config.validation.host_zone import HOST_ZONE, differs_in_zone
+from cronstable.config.zones import LOCALTIME, find_local_zone, find_unknown_tz, list_offsets
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Job, Json
 from cronstable.system.share_reads import check_in_time
-
-_SWITCH_HINT: Final = f"add {LIKE_CRON}=1 at the end of the file"
 
 
 class CrontabJobs:
@@ -52,22 +53,27 @@ class CrontabJobs:
             report_skipped=self._report_skipped,
         )
         lines = list(reader.parse(self._text))
-        like_cron = bool(self._parse_switch(reader, LIKE_CRON))
+        like_cron = self._parse_switch(reader, LIKE_CRON)
         at_each_start = bool(self._parse_switch(reader, AT_EACH_START))
         captures = self._parse_switch(reader, CAPTURE_STDOUT)
-        settings, context = None, None
+        settings, local, context = None, None, None
         for line in lines:
             is_each_start = at_each_start and line.when.lower() == "@reboot"
             if (own := (line.variables, line.zone, line.shell, is_each_start)) != context or settings is None:
                 settings, context = self._prepare(line, like_cron, at_each_start=is_each_start, captures=captures), own
+                local = self._move_to_host_zone(settings) if like_cron is None else None
             name = line.name or f"{os.path.basename(self._file)}:{line.number}"
+            when = line.when if like_cron is False else line.delayed
             try:
-                schedule = Schedule.parse(line.delayed if like_cron else line.when, job_name=name, zone=settings.zone)
+                schedule = Schedule.parse(when, job_name=name, zone=settings.zone)
             except ScheduleError as error:
                 self._report(line.number, str(error), error.hint, Severity.ERROR)
                 continue
-            job = Job(name, line.command, schedule, settings.options, f"{self._file}:{line.number}")
-            self._check_job(line, job, like_cron)
+            options = settings.options
+            if local is not None and schedule.timed and differs_in_zone(schedule, self._host_offsets):
+                schedule, options = Schedule.parse(when, job_name=name, zone=local.zone), local.options
+            job = Job(name, line.command, schedule, options, f"{self._file}:{line.number}")
+            self._check_job(line, job)
             self._job_set.note_unrunnable(job, settings.problems)
             yield job
 
@@ -79,7 +85,9 @@ class CrontabJobs:
             self._report(number, f"`{name}` must be 1 or 0", None, Severity.ERROR)
         return is_on if value else None
 
-    def _prepare(self, line: CronLine, like_cron: bool, *, at_each_start: bool, captures: bool | None) -> JobSettings:
+    def _prepare(
+        self, line: CronLine, like_cron: bool | None, *, at_each_start: bool, captures: bool | None
+    ) -> JobSettings:
         keys: dict[str, Json] = {
             "environment": [{"key": key, "value": value} for key, value in line.variables.items()],
             "failsWhen": {"producesStderr": False},
@@ -95,7 +103,8 @@ class CrontabJobs:
         if line.shell is not None:
             keys["shell"] = line.shell
         home = line.variables.get("HOME")
-        starts_in_own_home = like_cron and not home and "workingDirectory" not in self._shared.merged
+        has_no_directory = not home and "workingDirectory" not in self._shared.merged
+        starts_in_own_home = like_cron and has_no_directory
         if starts_in_own_home and self._shared.merged.get("user") is not None:
             keys["workingDirectory"] = "~"
         elif starts_in_own_home:
@@ -112,49 +121,46 @@ class CrontabJobs:
                 self._job_set.report_options(settings.options, self._shared.layers, [problem])
             else:
                 self._report(line.number, problem.message, problem.hint, problem.severity)
-        return JobSettings(replace(settings.options, from_crontab=True), settings.zone, settings.problems)
+        options = replace(settings.options, from_crontab=True, starts_in_home=like_cron is None and has_no_directory)
+        return JobSettings(options, settings.zone, settings.problems)
 
-    def _check_job(self, line: CronLine, job: Job, like_cron: bool) -> None:
+    def _move_to_host_zone(self, settings: JobSettings) -> JobSettings | None:
+        """Return the settings with the host's time zone. Return None if a zone is written, or the host uses UTC."""
+        if settings.options.timezone is not None or "utc" in self._shared.merged:
+            return None
+        self._options.watched[LOCALTIME] = None  # A host that uses UTC can get another zone.
+        if self._host_offsets == {0}:
+            return None
+        return JobSettings(replace(settings.options, utc=False), self._host_zone, settings.problems)
+
+    def _check_job(self, line: CronLine, job: Job) -> None:
         for remark in job.schedule.review(self._now, thorough=False):
             hint = remark.hint and re.sub(r'`schedule: "([^"]*)"`', r"`\1`", remark.hint).replace(
                 "}`", "}` in a YAML job"
             )
             self._report(line.number, remark.message, hint, Severity.NOTE if remark.is_note else Severity.ADVISORY)
-        if job.options.timezone is None and job.schedule.timed and (host := self._host_zone) is not None:
-            name, is_known = host
-            if not is_known:
-                message = f"TZ={name} is not an IANA time zone, so the times of this crontab do not follow it"
-                self._advise_once(
-                    line, message, "write a line such as CRON_TZ=Europe/Berlin or CRON_TZ=UTC above", HOST_ZONE
-                )
-            elif not like_cron and "utc" not in self._shared.merged:
-                message = f"the times of this crontab are UTC, but cron would use the host's time zone ({name})"
-                own = f", or write CRON_TZ={name} above" if name != "localtime" else ""
-                self._advise_once(line, message, f"{_SWITCH_HINT}{own}; CRON_TZ=UTC keeps the times", HOST_ZONE)
-        if like_cron:
-            return
-        if line.delay is not None:
-            self._advise_once(line, "`RANDOM_DELAY` is only passed on as a variable, and delays no job", _SWITCH_HINT)
-        if not line.variables.get("HOME") and not job.options.working_directory and uses_relative_path(line.command):
-            message = "a relative path starts in the daemon's working directory, but cron would start in HOME"
-            hint = f"{_SWITCH_HINT}, or write HOME={self._options.environ.get('HOME', '/directory')} above"
-            self._report(line.number, message, hint, Severity.ADVISORY)
+        if job.options.timezone is None and job.schedule.timed and self._unknown_tz is not None:
+            message = f"TZ={self._unknown_tz} is not an IANA time zone, so the times of this crontab do not follow it"
+            hint = "write a line such as CRON_TZ=Europe/Berlin or CRON_TZ=UTC above"
+            self._advise_once(line, message, hint, HOST_ZONE)
 
     @cached_property
-    def _host_zone(self) -> tuple[str, bool] | None:
-        """The name of the host's time zone and whether its rules are known, or None if the host uses UTC."""
-        if (name := find_unknown_tz(self._options.environ)) is not None:
-            return name, False
-        zone = find_local_zone(self._options.environ)
-        return (str(zone), True) if list_offsets(zone) != {0} else None
+    def _unknown_tz(self) -> str | None:
+        return find_unknown_tz(self._options.environ)
 
-    def _advise_once(self, line: CronLine, message: str, hint: str, subject: str = "") -> None:
-        """Report an advisory once per file. ``subject`` names the part of this machine that it is about, if any."""
+    @cached_property
+    def _host_zone(self) -> tzinfo:
+        return find_local_zone(self._options.environ)
+
+    @cached_property
+    def _host_offsets(self) -> set[int]:
+        return list_offsets(self._host_zone)
+
+    def _advise_once(self, line: CronLine, message: str, hint: str, subject: str) -> None:
+        """Report an advisory once per file. ``subject`` names the part of this machine that it is about."""
         if message not in self._advised:
             self._advised.add(message)
-            problem = Problem((), message, Severity.ADVISORY, hint=hint)
-            if subject:
-                problem = MachineProblem((), message, Severity.ADVISORY, hint=hint, subject=subject)
+            problem = MachineProblem((), message, Severity.ADVISORY, hint=hint, subject=subject)
             self._findings.add_problem(problem, self._file, line.number, 1, "cronstable")
 
     def _report(self, number: int, message: str, hint: str | None, severity: Severity) -> None:

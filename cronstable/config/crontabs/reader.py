@@ -26,7 +26,7 @@ from cronstable.system.share_reads import check_in_time
 from cronstable.system.text_files import has_bad_bytes, split_lines
 
 LIKE_CRON: Final = "CRONSTABLE_LIKE_CRON"
-"""The variable that selects cron's time zone, working directory and ``RANDOM_DELAY`` for a whole crontab."""
+"""The variable whose 0 turns off cron's time zone, working directory and ``RANDOM_DELAY`` for a whole crontab."""
 AT_EACH_START: Final = "CRONSTABLE_AT_EACH_START"
 """The variable that sets ``atEachStart`` for a whole crontab."""
 CAPTURE_STDOUT: Final = "CRONSTABLE_CAPTURE_STDOUT"

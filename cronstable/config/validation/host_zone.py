@@ -40,14 +40,14 @@ def check_host_zone(job_set: JobCollector, jobs: Sequence[Job], environ: Mapping
             message = f"TZ={unknown} is not an IANA time zone, so this job runs in {job.schedule.zone}"
             report(job, message, "set `timezone` under `sharedDefaults` to a name such as Europe/Berlin, or UTC")
             return
-        if job.options.utc and _differs_in_zone(job.schedule, offsets):
+        if job.options.utc and differs_in_zone(job.schedule, offsets):
             message = f"jobs without `timezone` run in UTC, not in {HOST_ZONE} ({zone})"
             own = "`utc: false`" if str(zone) == "localtime" else f"`timezone: {zone}`"
             report(job, message, f"write {own} under `sharedDefaults`; `timezone: UTC` keeps the times")
             return
 
 
-def _differs_in_zone(schedule: Schedule, offsets: Collection[int]) -> bool:
+def differs_in_zone(schedule: Schedule, offsets: Collection[int]) -> bool:
     """Return False if the schedule has the same times in UTC and in a zone with these offsets."""
     if schedule.calendars:
         return True

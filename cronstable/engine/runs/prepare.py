@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import stat
 from collections.abc import Callable, Mapping
 from functools import partial
+from pathlib import PurePath
 from typing import TypeVar
 
 from cronstable.config.envfile import read_env_file
@@ -29,7 +31,7 @@ LOOKUP_TIMEOUT: Seconds = 10.0
 def needs_lookups(options: JobOptions) -> bool:
     """Return True if ``prepare`` may have to wait."""
     has_account = options.user is not None or options.group is not None
-    has_paths = bool(options.env_file or options.secret_files or options.working_directory)
+    has_paths = bool(options.env_file or options.secret_files or options.working_directory or options.starts_in_home)
     return has_account or has_paths or not options.inherits_environment
 
 
@@ -71,6 +73,8 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
     if directory is not None and identity is None:
         # With another user, the exec helper does this check, because that user's access differs from root's.
         await _check_directory(directory, threads)
+    if options.starts_in_home:
+        directory = await _find_usable_home(env, identity, threads)
     command = job.command
     return SpawnSpec(
         argv=(options.shell or "/bin/sh", "-c", command) if isinstance(command, str) else command,
@@ -109,6 +113,37 @@ async def _expand_home(directory: str, user: ProcessUser | None, threads: Thread
             raise SpawnFailed(f"cannot enter the working directory {directory!r}: uid {user.uid} has no home")
         return home + directory[1:]
     return await _look_up(threads, partial(os.path.expanduser, directory), "the account database")
+
+
+async def _find_usable_home(env: Mapping[str, str], user: ProcessUser | None, threads: Threads) -> str | None:
+    """Return the run's home, or None if it has none that it can enter. Debian's cron also runs such a job."""
+    try:
+        home = env.get("HOME") or await _expand_home("~", user, threads)
+        # A container gives HOME=/ to a user without an account.
+        if home == "/" or not os.path.isabs(home):
+            return None
+        can_enter = await _look_up(threads, partial(_can_enter, home, user), f"the home {home!r}", home)
+    except (SpawnFailed, OSError, ValueError):
+        return None
+    return home if can_enter else None
+
+
+def _can_enter(path: str, user: ProcessUser | None) -> bool:
+    """The daemon cannot try it as another user, so the modes of the directory and its parents decide for that user."""
+    if not os.path.isdir(path):
+        return False
+    if user is None or not user.uid:
+        return os.access(path, os.X_OK)
+    real = PurePath(os.path.realpath(path))
+    return all(_may_search(os.stat(each), user) for each in (real, *real.parents))
+
+
+def _may_search(directory: os.stat_result, user: ProcessUser) -> bool:
+    if directory.st_uid == user.uid:
+        return bool(directory.st_mode & stat.S_IXUSR)
+    if directory.st_gid in (user.gid, *user.groups):
+        return bool(directory.st_mode & stat.S_IXGRP)
+    return bool(directory.st_mode & stat.S_IXOTH)
 
 
 async def _read_env_file(path: str, threads: Threads) -> Mapping[str, str]:

@@ -50,9 +50,12 @@ class ZoneComparison:
             return None
         zones = [f"{zone.name} on {node}" for node, zone in {self._loaded.node: own, **different}.items()]
         jobs = format_names([job.name for job in self._list_jobs()], NAMED)
+        remedy = "set `timezone` in place of `utc: false`"
+        if any(job.options.from_crontab for job in self._list_jobs()):
+            remedy = "set `timezone` under `sharedDefaults`"
         return (
             f"the times of {jobs} move with the leader, because the nodes have different time zones "
-            f"({format_names(zones, NAMED)}); set `timezone` in place of `utc: false`"
+            f"({format_names(zones, NAMED)}); {remedy}"
         )
 
     def _list_jobs(self) -> Sequence[Job]:

@@ -31,7 +31,7 @@ def test_entries_variables_and_nicknames(load_files: Any) -> None:
     assert [job.command for job in jobs] == ["echo  one", "echo two", "printf '100%'", "echo three"]
     assert [job.schedule.text for job in jobs] == ["*/5 * * * *", "@daily", "0 7 * * mon-fri", "@reboot"]
     assert jobs[0].options == JobOptions(
-        environment=(("A", "1"),), fails_when=FailsWhen(produces_stderr=False), from_crontab=True
+        environment=(("A", "1"),), fails_when=FailsWhen(produces_stderr=False), from_crontab=True, starts_in_home=True
     )
     assert jobs[1].options.environment == (("A", "1"), ("B", "two words"))
     assert jobs[1].options.shell == "/bin/bash"

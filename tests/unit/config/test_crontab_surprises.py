@@ -5,10 +5,10 @@ import yaml
 
 from cronstable.cli.main import run
 from cronstable.config import format_findings
-from cronstable.config.shell_text import uses_relative_path
+from cronstable.engine.state.rules.versions import describe_jobs
 
 JANUARY_10 = 1_799_539_200
-SWITCH = "CRONSTABLE_LIKE_CRON=1"
+ON, OFF = "CRONSTABLE_LIKE_CRON=1", "CRONSTABLE_LIKE_CRON=0"
 
 
 @pytest.fixture
@@ -28,42 +28,65 @@ def list_minutes(config):
 @pytest.mark.parametrize(
     ("text", "zone", "hour", "says"),
     [
-        ("0 7 * * * true", "Europe/Stockholm", 7, "CRON_TZ=Europe/Stockholm"),
-        ("0 7 * * * true", "Europe/London", 7, SWITCH),
+        ("0 7 * * * true", "Europe/Stockholm", 6, ""),
         ("0 7 * * * true", "CET-1CEST,M3.5.0,M10.5.0/3", 7, "not an IANA time zone"),
         ("TZ=Asia/Tokyo\n0 7 * * * true", "UTC", 7, "add CRON_TZ=Asia/Tokyo"),
         ("0 7 * * * true", "Etc/GMT", 7, ""),
         ("TZ=Asia/Tokyo\nCRON_TZ=UTC\n0 7 * * * true", "Europe/Stockholm", 7, ""),
-        (f"0 7 * * * true\n{SWITCH}", "Europe/Stockholm", 6, ""),
+        (f"0 7 * * * true\n{ON}", "Europe/Stockholm", 6, ""),
+        (f"0 7 * * * true\n{OFF}", "Europe/Stockholm", 7, ""),
     ],
 )
-def test_times_stay_utc_with_a_warning(read, text, zone, hour, says):
+def test_times_follow_the_host(read, text, zone, hour, says):
     config, messages = read(text, TZ=zone)
     assert list_minutes(config) == [hour * 60]
     assert says in messages if says else not messages
 
 
 @pytest.mark.parametrize(
-    ("line", "environ", "directory", "says"),
+    ("text", "zone", "stays"),
     [
-        ("", {}, None, "write HOME=/usr"),
-        ("HOME=/etc", {}, "/etc", ""),
-        ("HOME=/nonexistent", {}, None, "not a usable directory"),
-        (SWITCH, {}, "/usr", ""),
-        ("", {"CRONSTABLE_LIKE_CRON": "true"}, "/usr", ""),
-        ("CRONSTABLE_LIKE_CRON=0", {"CRONSTABLE_LIKE_CRON": "1"}, None, "relative path"),
+        ("0 7 * * * true", "Etc/UTC", True),
+        ("0 7 * * * true", "Atlantic/Reykjavik", True),
+        ("0 7 * * * true", "Europe/London", False),
+        ("CRON_TZ=UTC\n0 7 * * * true", "Europe/Stockholm", True),
+        ("@reboot true\n@hourly true\n*/5 * * * * true", "Europe/Stockholm", True),
+        ("@hourly true", "Asia/Kolkata", False),
     ],
 )
-def test_the_working_directory(read, line, environ, directory, says):
+def test_a_crontab_whose_times_stay_keeps_its_id_and_its_stored_versions(read, text, zone, stays):
+    def identify(**environ):
+        config = read(f"# cronstable: name=named\n{text}", TZ=zone, HOME="/usr", **environ)[0]
+        return config.job_set_id, describe_jobs({job.name: job for job in config.jobs}, config.rules, {}, {})
+
+    assert (identify() == identify(CRONSTABLE_LIKE_CRON="0")) is stays
+
+
+@pytest.mark.parametrize(
+    ("shared", "switch", "hour"),
+    [("utc: true", "", 7), ("utc: false", OFF, 6), ("timezone: Etc/GMT-3", "", 4), ("utc: true", ON, 6)],
+)
+def test_a_shared_zone_wins_over_the_default(load_files, shared, switch, hour):
+    files = {"d/crontab": f"0 7 * * * true\n{switch}\n", "d/a.yaml": f"sharedDefaults: {{{shared}}}\n"}
+    assert list_minutes(load_files(files, path="d", environ={"TZ": "Europe/Stockholm"}).config) == [hour * 60]
+
+
+@pytest.mark.parametrize(
+    ("line", "environ", "directory", "in_home", "says"),
+    [
+        ("", {}, None, True, ""),
+        ("HOME=/etc", {}, "/etc", False, ""),
+        ("HOME=/nonexistent", {}, None, False, "not a usable directory"),
+        (ON, {}, "/usr", False, ""),
+        ("", {"CRONSTABLE_LIKE_CRON": "true"}, "/usr", False, ""),
+        (OFF, {"CRONSTABLE_LIKE_CRON": "1"}, None, False, ""),
+    ],
+)
+def test_the_working_directory(read, line, environ, directory, in_home, says):
     config, messages = read(f"{line}\n@daily ./nightly.sh", HOME="/usr", **environ)
-    assert config.jobs[0].options.working_directory == directory
+    options = config.jobs[0].options
+    assert (options.working_directory, options.starts_in_home) == (directory, in_home)
     assert says in messages if says else not messages
-
-
-def test_relative_paths_are_recognised():
-    relative = ["A=1 bin/job", "cd app && make", "python3 jobs/a.py", "date >> out", "find . -delete", "sh '../a b'"]
-    others = ["cd /srv && ./a", "cd; ./a", "~/a >/dev/null 2>&1", "sed s/a/b/ /a", "curl a.org/b.php", "a.sh # ./b"]
-    assert list(filter(uses_relative_path, relative + others)) == relative
 
 
 @pytest.mark.parametrize(
@@ -112,12 +135,10 @@ def test_the_extensions_of_cronie(read):
     assert list_minutes(config) == [15, 60, *list_minutes(read("\n\nH(10-20) 3 * * * true")[0])]
 
 
-def test_random_delay_needs_the_switch_and_keeps_the_order(read, tmp_path, capsys):
+def test_random_delay_keeps_the_order(read, tmp_path, capsys):
     text = "RANDOM_DELAY=45\n50 3 * * * true\n0 4 * * * false\n58 23 * * * true\n10,55 * * * * true"
     config, messages = read(text)
-    assert list_minutes(config) == [230, 240, 1438, 10]
-    assert SWITCH in messages
-    config, messages = read(f"{text}\n{SWITCH}")
+    assert (list_minutes(read(f"{text}\n{OFF}")[0]), messages) == ([230, 240, 1438, 10], "")
     assert (list_minutes(config), messages) == ([275, 285, 1439, 14], "")
     assert run(["import", "crontab", str(tmp_path / "crontab")]) == 0
     imported = yaml.safe_load(capsys.readouterr().out)["jobs"]
@@ -125,6 +146,6 @@ def test_random_delay_needs_the_switch_and_keeps_the_order(read, tmp_path, capsy
 
 
 def test_stderr_is_no_failure_and_the_released_id_stays(read):
-    config = read("HOME=/etc\nRANDOM_DELAY=9\n0 3 * * * ./a\n@reboot cat%b")[0]
+    config = read(f"HOME=/etc\nRANDOM_DELAY=9\n0 3 * * * ./a\n@reboot cat%b\n{OFF}")[0]
     assert not any(job.options.fails_when.produces_stderr for job in config.jobs)
     assert config.job_set_id == "v1:0925ab6840ed929cf937ae6f305a4c158ca0c7a964a8caf8bd1ba18514349132"

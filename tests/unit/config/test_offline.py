@@ -85,7 +85,7 @@ def test_other_mistakes_still_fail(validate, text, error):
 
 
 def test_the_host_is_not_compared_with_a_crontab(validate, monkeypatch):
-    monkeypatch.setenv("TZ", "Asia/Tokyo")
+    monkeypatch.setenv("TZ", "JST-9")
     text = "HOME=/no/home\n0 2 * * * nobody --all\n"
     assert validate(text, name="crontab")[0] == 1
     code, findings = validate(text, "--offline", name="crontab")

@@ -32,6 +32,7 @@ def test_every_option_has_its_key() -> None:
         "rule_keys",
         "secret_files",
         "is_stdout_implied",
+        "starts_in_home",
     }
     assert fields - KEY_OF_FIELD.keys() == {
         "fails_when",
@@ -42,6 +43,7 @@ def test_every_option_has_its_key() -> None:
         "overridden",
         "secret_files",
         "is_stdout_implied",
+        "starts_in_home",
     }
 
 
