@@ -43,6 +43,10 @@ RUN groupadd --gid 10001 cronstable \
 ENV PATH=/opt/cronstable/bin:$PATH
 # The health check and commands such as `cronstable status` use this address.
 ENV CRONSTABLE_URL=http://127.0.0.1:8080
+# Without a `state` section, pauses, retries and history are kept here. Mount a volume to keep them for a new container.
+ENV STATE_DIRECTORY=/var/lib/cronstable
+# A missing user or a typo costs only the jobs that it concerns. Validation still fails.
+ENV CRONSTABLE_KEEP_GOING=1
 USER 10001:10001
 WORKDIR /var/lib/cronstable
 EXPOSE 8080

@@ -23,6 +23,7 @@ from cronstable.plugin.contract.system import Ids
 from cronstable.plugin.errors import InvalidSettings, PluginError
 from cronstable.plugin.manager import Plugins, load_factory, load_plugins
 from cronstable.system.clock import SystemClock, SystemIds
+from cronstable.system.node_files import SERVICE_DIRECTORY
 
 CLOSE_TIMEOUT: Final[Seconds] = 5.0
 
@@ -38,12 +39,20 @@ class ConfiguredStore:
     def __init__(self, path: str | os.PathLike[str]) -> None:
         self._clock = SystemClock()
         plugins = load_plugins(os.environ)
-        self._state = _load_state(os.fspath(path), plugins, self._clock)
+        path = os.fspath(path)
+        state = _load_state(path, plugins, self._clock) or self._find_default(path)
+        if state is None:
+            raise _refuse(f"{path} has no state section (hint: state: {{path: {SERVICE_DIRECTORY}/state}})")
+        self._state = state
         provided = plugins.state_stores[self._state.backend.name]
         try:
             self._factory = load_factory(provided.descriptor.factory, provided)
         except PluginError as error:
             raise _refuse(str(error)) from error
+
+    def _find_default(self, path: str) -> StateConfig | None:
+        """Return the store of a configuration without a ``state`` section, or None."""
+        return None
 
     @property
     def clock(self) -> Clock:
@@ -81,15 +90,16 @@ class ConfiguredStore:
                 await host.http.close()
 
 
-def _load_state(path: str, plugins: Plugins, clock: Clock) -> StateConfig:
+def _load_state(path: str, plugins: Plugins, clock: Clock) -> StateConfig | None:
+    """Return the written ``state`` section, or None."""
     now, reader = clock.now().wall, partial(SectionReader, name="state", environ=os.environ)
     result = load(path, plugins=plugins, environ=os.environ, hostname=socket.gethostname(), now=now, make_reader=reader)
     if result.config is None:
         errors = [finding for finding in result.findings if finding.severity is Severity.ERROR]
         raise _refuse(f"{path} cannot be used:\n{format_findings(errors)}")
     state = result.config.state
-    if state is None:
-        raise _refuse(f"{path} has no state section (hint: state: {{path: /var/lib/cronstable}})")
+    if state is None or state.is_default:
+        return None
     if state.backend.name == "memory":
         raise _refuse(f"{path}: the store `memory` exists only inside its daemon")
     return state

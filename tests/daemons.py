@@ -39,7 +39,7 @@ from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.features import import_features
 from cronstable.daemon.host import Seams
 from cronstable.election import manager
-from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH
+from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH, INIT_STAT_PATH
 from cronstable.engine.state.rules import records
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable.model.clock import Instant
@@ -256,6 +256,11 @@ class _Files(SystemFiles):
             if self._node.fleet.boot_id is None:
                 raise FileNotFoundError(BOOT_ID_PATH)
             path.write_text(self._node.fleet.boot_id)
+        elif path == INIT_STAT_PATH:
+            path = self._node.fleet.directory / "init_stat"
+            if self._node.fleet.init_start is None:
+                raise FileNotFoundError(INIT_STAT_PATH)
+            path.write_text(f"1 (a) b) S{' 0' * 18} {self._node.fleet.init_start} 0 0")
         return super().open(str(path), *args, **keys)
 
 
@@ -633,6 +638,7 @@ class Fleet:
         self.at, self.lasts, self.prepare, self.failing = at, lasts, 0.0, set()
         self.leader, self.timing, self.lease = "a", LeaseTiming.for_ttl(5), MemoryLease()
         self.plugins, self.environ, self.boot_id, self.shutdown_grace = get_plugins(), {}, "b0070001", None
+        self.init_start = 0  # the tick at which process 1 has started, or None if /proc hides it
         self.expects_tracebacks = False
         self.nodes, self.stores, self.processes, self.by_run_id = [], {}, {}, {}
         self.starts, self.messages, self.requests, self.state_calls = [], [], [], []

@@ -17,6 +17,7 @@ from cronstable.config.shares import load_in_time
 from cronstable.plugin.manager import Plugins, load_plugins
 from cronstable.system.clock import SystemClock
 from cronstable.system.import_record import ImportRecord
+from cronstable.system.node_files import StateDirectoryFiles, locate_service_store
 from cronstable.system.share_reads import ShareReads
 
 
@@ -29,7 +30,8 @@ def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:
 
 
 def load_now(path: str, plugins: Plugins, **options: Any) -> LoadResult:
-    """Call ``load`` with this machine's variables, name and time."""
+    """Call ``load`` with this machine's variables, name and time. By default, assume the service's default store."""
+    options.setdefault("locate_store", locate_service_store)
     hostname, now = socket.gethostname(), SystemClock().now().wall
     former = ImportRecord(os.environ).read
     return load(
@@ -45,15 +47,12 @@ def load_and_record_host(read: Callable[[], LoadResult]) -> LoadResult:
     return result
 
 
-def create_loader(
-    path: str, plugins: Plugins, *, offline: bool = False, keep_going: bool = False
-) -> Callable[[], LoadResult]:
-    """Return a function that loads the configuration at ``path`` each time it is called."""
-    read: Callable[[], LoadResult] = partial(load_now, path, plugins, offline=offline)
+def create_loader(path: str, plugins: Plugins, *, keep_going: bool = False, **options: Any) -> Callable[[], LoadResult]:
+    """Return a function that loads the configuration at ``path`` each time. ``options`` are those of ``load``."""
+    read: Callable[[], LoadResult] = partial(load_now, path, plugins, **options)
     if keep_going:
         from cronstable.cli.section_record import SectionRecord
         from cronstable.config.keep_going import TolerantLoader
-        from cronstable.system.node_files import StateDirectoryFiles
 
         read = TolerantLoader(read, plugins, SectionRecord(StateDirectoryFiles(os.environ, path)))
     return partial(load_in_time, read, ShareReads())

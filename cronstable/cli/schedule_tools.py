@@ -145,7 +145,9 @@ def describe_job_schedule(config: Config, job: Job) -> str:
     elects = config.cluster is not None and config.cluster.elect_leader
     if elects and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
         return describe(job.schedule, once_per="job set")
-    return describe(job.schedule, once_per="start" if config.state is None or job.options.at_each_start else "boot")
+    if config.state is None or config.state.is_default or job.options.at_each_start:
+        return describe(job.schedule, once_per="start")
+    return describe(job.schedule, once_per="boot")
 
 
 def _find_job(path: str, name: str) -> tuple[Schedule, str, Sequence[RuleScope]]:

@@ -16,6 +16,7 @@ from typing import cast
 import anyio
 from msgspec import Struct
 
+from cronstable.cli.default_store import DefaultStore
 from cronstable.cli.loading import create_loader, load_and_record_host, load_plugins_and_warn, print_findings
 from cronstable.cli.refusal import print_refusal
 from cronstable.cli.refusal_record import RefusalRecord
@@ -131,7 +132,9 @@ def _tell_of_refusal(path: str, errors: str, plugins: Plugins, log: logging.Logg
 def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors: Console) -> int:
     supervisor = _connect_to_systemd(log)
     plugins = load_plugins_and_warn(log.warning)
-    load = partial(load_and_record_host, create_loader(options.path, plugins, keep_going=options.keep_going))
+    store = DefaultStore(options.path, os.environ, log)
+    read = create_loader(options.path, plugins, keep_going=options.keep_going, locate_store=store.locate)
+    load = partial(load_and_record_host, partial(store.load, read))
     first = load_at_start(load, log.warning)
     if first.config is None:
         _print_refused_config(first, options)

@@ -46,6 +46,7 @@ from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.plugin.descriptors import Section
 from cronstable.plugin.hints import SHARED_DEFAULTS
 from cronstable.plugin.manager import Plugins
+from cronstable.system.node_files import locate_default_store
 
 _UNKNOWN_SCHEDULE: Final = "@daily"
 """Takes the place of a schedule with an unset variable in offline validation, so that other jobs find their parent."""
@@ -64,6 +65,7 @@ def load(
     keep_going: bool = False,
     env_names: dict[str, frozenset[str]] | None = None,
     read_former_hosts: Callable[[], Sequence[str]] = tuple,
+    locate_store: Callable[[Mapping[str, str]], str | None] = locate_default_store,
 ) -> LoadResult:
     """Load the file or directory ``path`` and its includes. Invalid input gives findings, never an exception.
 
@@ -74,7 +76,7 @@ def load(
 
     ``keep_going`` is as in ``Findings``. ``env_names`` keeps the variable names of each ``env_file`` between loads, so
     that the job-set ID stays the same while such a file is missing. ``read_former_hosts`` returns the names under which
-    this machine has imported crontabs.
+    this machine has imported crontabs. ``locate_store`` returns the path of the default store, given ``environ``.
     """
     findings = Findings(offline, keep_going)
     reader = make_reader(findings)
@@ -99,6 +101,7 @@ def load(
             if source is not None:
                 loader.check_file(source, ())
         loader.load_files()
+        top.add_default_store(locate_store)
         return loader.finish(path, find_own_host(job_set.jobs, hostname, read_former_hosts))
     except LoadAborted:
         return LoadResult(None, findings.sorted(), tuple(reader.watched))
@@ -160,7 +163,7 @@ class _Loader(Struct):
             all_jobs.check_all_jobs(self.job_set, self.plugins, path, self._list_sections(), self.top.documents)
         all_jobs.warn_of_unseen_crontabs(self.job_set, self.plugins)
         self.reader.warn_of_ignored_crontabs()
-        if "state" not in self.top.documents:
+        if "state" not in self.top.names:
             set_up.check_jobs_without_state(self.job_set, self.top.cluster)
         if self.top.cluster is not None and peers.has_peers(self.top.cluster) and not self.findings.has_errors:
             set_up.check_peer_cluster(self.job_set, self.top.cluster, self.top.state, self.top.documents)
@@ -247,14 +250,14 @@ class _Loader(Struct):
     def _check_effects(self) -> None:
         """Report the keys that can have no effect."""
         documents = self.top.documents
-        no_effect.check_jobs(self.job_set, self._list_enabled_yaml_jobs(), documents, self.plugins)
+        no_effect.check_jobs(self.job_set, self._list_enabled_yaml_jobs(), self.top.names, self.plugins)
         if self.top.cluster is not None and self.top.cluster.elect_leader:
             set_up.check_elected_starts(self.job_set)
             check_balanced_starts(self.job_set, self.top.sections.get("web", {}), self.top.state)
         if "notify" in documents:
             root = Layer(documents["notify"], ())
             jobs = self.job_set.by_name.values()
-            for problem in no_effect.check_notify(root.keys["notify"], jobs, documents, self.plugins):
+            for problem in no_effect.check_notify(root.keys["notify"], jobs, self.top.names, self.plugins):
                 self.job_set.report_once(root, problem)
             for problem in check_min_nodes(root.keys["notify"], self.top.cluster, documents, self.plugins):
                 self.job_set.report_once(root, problem)
@@ -287,7 +290,7 @@ class _Loader(Struct):
         from cronstable.config.validation.admission import RuleBuilder
 
         cluster = self.top.cluster
-        has_state = "state" in self.top.documents
+        has_state = "state" in self.top.names
         election = cluster.backend.capabilities if cluster is not None and cluster.elect_leader else None
         builder = RuleBuilder(self.job_set, path, self.top.sections, self.top.documents, election, has_state)
         return builder.build(providers)

@@ -54,6 +54,7 @@ class StateConfig(Struct, frozen=True):
 
     ``settings`` is the result of the store's ``parse``. ``section`` holds all keys, with defaults filled in. None turns
     off ``max_runs_per_job`` and garbage collection (``gc_grace``), and 0 turns off ``max_ops_per_second``.
+    ``is_default``: the files have no ``state`` section, and the store is in the daemon's state directory.
     """
 
     backend: StateStoreBackend
@@ -65,6 +66,7 @@ class StateConfig(Struct, frozen=True):
     max_ops_per_second: float = 0.0
     slot_ttl: Seconds = 30.0
     catch_up_window: Seconds = 0.0
+    is_default: bool = False
 
 
 class Gap(Struct, frozen=True):

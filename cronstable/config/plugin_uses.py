@@ -71,7 +71,7 @@ def _list_always_used(plugins: Plugins) -> list[Provided[Any]]:
 def _list_section_keys(config: Config, plugins: Plugins) -> _Keys:
     if config.cluster is not None:
         yield plugins.election_backends[config.cluster.backend.name], ("cluster", "backend")
-    if config.state is not None:
+    if config.state is not None and not config.state.is_default:
         yield plugins.state_stores[config.state.backend.name], ("state", "backend")
     for section in config.settings:
         if (owner := plugins.find_section_owner(section)) is not None:

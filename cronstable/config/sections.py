@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from msgspec import Struct, field
+from msgspec import Struct, field, structs
 
 from cronstable.config import backends
 from cronstable.config.backends import Selection
@@ -25,6 +26,7 @@ from cronstable.config.validation.validate import Validation, Validator
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
+from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.hints import REQUIRED_PLUGINS
 from cronstable.plugin.manager import PluginInfo, Plugins
 
@@ -62,6 +64,11 @@ class SectionLoader(Struct):
     def has_calendars(self) -> bool:
         """False if the key ``calendars`` is not the host's."""
         return CALENDARS in self.validator.rule.props and CALENDARS not in self.plugins.overridden
+
+    @property
+    def names(self) -> set[str]:
+        """The top-level sections in force. The default store counts as ``state``."""
+        return set(self.documents) if self.state is None else {*self.documents, "state"}
 
     def select_backends(self, root: Map) -> dict[str, Selection]:
         """Select the backends of the file's ``cluster`` and ``state`` sections, if it has them."""
@@ -118,6 +125,19 @@ class SectionLoader(Struct):
             elif not any(map(self.findings.is_error, problems)):
                 section = self.sections[key] = fill_defaults(schemas[key], value)
                 self._load_service(source, key, section)
+
+    def add_default_store(self, locate: Callable[[Mapping[str, str]], str | None]) -> None:
+        """Use the store that ``locate`` names, if no file has ``state`` or ``cluster``. Call this after all files."""
+        provided = self.plugins.state_stores.get(backends.DEFAULT_BACKENDS["state"])
+        if provided is None or not self.documents.keys().isdisjoint(("state", "cluster")):
+            return
+        if (path := locate(self.environ)) is None:
+            return
+        schema = self.validator.schema["properties"]["state"]
+        # Another plugin may have replaced the store, and need other keys.
+        with suppress(InvalidSettings):
+            state = backends.parse_state({"path": path}, provided.descriptor, schema, self.plugins.overridden)
+            self.state = structs.replace(state, is_default=True)
 
     def _check_section(self, key: str, section: dict[str, Json]) -> list[Problem]:
         """Check the secrets and reporters of a top-level section."""

@@ -91,6 +91,12 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
     return DaemonNames(on_machine, directory, [_make_name(place, key) for key in (*keys, *of_all)], jobs=jobs)
 
 
+def hash_variables(config: Config, environ: Mapping[str, str]) -> str:
+    """Return a hash of the variables that tell two daemons with the same files apart. Secrets are left out."""
+    of_settings = {name: environ.get(name, "") for name in config.job_variables}
+    return _make_name(_drop_secrets((of_settings | _select_command_variables(config.jobs, environ)).items()))
+
+
 def _identify_jobs(jobs: Iterable[Job], node: str) -> dict[str, str]:
     """Return the name of each job that runs on this node, by a hash that is equal for the same job of another daemon.
 
@@ -138,8 +144,11 @@ def _drop_secrets(variables: Iterable[tuple[str, str]]) -> dict[str, str]:
 
 
 def _locate_store(state: StateConfig | None) -> dict[str, Json] | None:
-    """Return the settings that say where the state is, or None if no other daemon can share it."""
-    if state is None or state.backend.name == "memory":
+    """Return the settings that say where the state is, or None if no other daemon can share it.
+
+    The default store tells no daemons apart: a copy that a person starts beside the service lacks its variable.
+    """
+    if state is None or state.is_default or state.backend.name == "memory":
         return None
     section = dict(state.section)
     if isinstance(path := section.get("path"), str):

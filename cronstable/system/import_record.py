@@ -6,9 +6,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from cronstable.system.node_files import StateDirectoryFiles, find_state_directory
+from cronstable.system.node_files import SERVICE_DIRECTORY, StateDirectoryFiles, find_state_directory
 
-_SERVICE_DIRECTORY: Final = "/var/lib/cronstable"
 _KEY: Final = "imported-as"
 
 
@@ -24,7 +23,7 @@ class ImportRecord:
             return StateDirectoryFiles({"STATE_DIRECTORY": f"{root}{directory}"}, "/")
 
         self._own = locate(find_state_directory(environ))
-        of_service = locate(environ.get("STATE_DIRECTORY") or _SERVICE_DIRECTORY)
+        of_service = locate(environ.get("STATE_DIRECTORY") or SERVICE_DIRECTORY)
         of_user = locate(find_state_directory({**environ, "STATE_DIRECTORY": ""}))
         self._places = (of_service, of_user)
 

@@ -15,6 +15,8 @@ TEMPORARY_TYPES: Final = ("overlay", "fuse.fuse-overlayfs", "tmpfs", "ramfs")
 """The file systems of a container's own disk, and those in memory."""
 EMPTY_DIR: Final = "kubernetes.io~empty-dir"
 """A part of the source path of a volume that ends with its pod."""
+SERVICE_DIRECTORY: Final = "/var/lib/cronstable"
+"""``STATE_DIRECTORY`` in the packaged unit and in the image."""
 
 
 class NodeFiles(Protocol):
@@ -45,7 +47,7 @@ class StateDirectoryFiles:
         self._locked: BinaryIO | None = None
 
     def read(self, key: str) -> bytes:
-        with open(self._locate(key), "rb", opener=_open) as file:
+        with open(self._locate(key), "rb", opener=open_in_place) as file:
             _lock(file, fcntl.LOCK_SH)
             return file.read(SIZE).rstrip()
 
@@ -54,7 +56,7 @@ class StateDirectoryFiles:
             raise OSError(f"{self._directory} is not an absolute path")
         self._directory.mkdir(0o700, parents=True, exist_ok=True)
         self.unlock()  # The file is opened again, because someone may have deleted it.
-        self._locked = open(self._locate(key), "wb", buffering=0, opener=_open)  # noqa: SIM115 - holds the lock
+        self._locked = open(self._locate(key), "wb", buffering=0, opener=open_in_place)  # noqa: SIM115 - the lock
         _lock(self._locked, fcntl.LOCK_EX)
         self._locked.write(data.ljust(SIZE))
 
@@ -79,6 +81,17 @@ def find_state_directory(environ: Mapping[str, str]) -> Path:
     return Path(environ.get("STATE_DIRECTORY", "").partition(":")[0] or of_user)
 
 
+def locate_default_store(environ: Mapping[str, str]) -> str | None:
+    """Return the path of the state store for a configuration without ``state`` and ``cluster``, or None."""
+    directory = environ.get("STATE_DIRECTORY", "").partition(":")[0]
+    return os.path.join(directory, "state") if os.path.isabs(directory) else None
+
+
+def locate_service_store(environ: Mapping[str, str]) -> str | None:
+    """Like ``locate_default_store``, for a command. A person's shell lacks the variable that the service has."""
+    return locate_default_store({"STATE_DIRECTORY": environ.get("STATE_DIRECTORY", SERVICE_DIRECTORY)})
+
+
 def is_temporary(directory: Path, mountinfo: str) -> bool:
     """Return True if the innermost mount that holds ``directory`` ends with a reboot or with its container."""
     by_mount_point = {}
@@ -93,6 +106,15 @@ def is_temporary(directory: Path, mountinfo: str) -> bool:
     return False
 
 
+def try_lock(file: BinaryIO, operation: int) -> bool:
+    """Lock a file with flock(2). Return False if another process has a lock that rules this one out."""
+    try:
+        _lock(file, operation)
+    except BlockingIOError:
+        return False
+    return True
+
+
 def _lock(file: BinaryIO, operation: int) -> None:
     try:
         fcntl.flock(file, operation | fcntl.LOCK_NB)
@@ -102,6 +124,6 @@ def _lock(file: BinaryIO, operation: int) -> None:
         pass  # The file system has no locks. A file that may be shared is better than none.
 
 
-def _open(path: str, flags: int) -> int:
+def open_in_place(path: str, flags: int) -> int:
     """Open a file without truncating it, so that a crash or a full disk cannot leave it empty."""
     return os.open(path, flags & ~os.O_TRUNC | os.O_NOFOLLOW, 0o600)

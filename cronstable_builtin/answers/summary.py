@@ -112,6 +112,7 @@ class SummaryExtrasJson(TypedDict, total=False):
     may_have_run: dict[str, int]
     nodes: NodeCountsJson
     pools: list[PoolUseJson]
+    default_store: Annotated[str, Meta(description="The directory of the state store, if the files have no `state`.")]
 
 
 class SummaryJson(WithConditionsJson, SummaryExtrasJson):

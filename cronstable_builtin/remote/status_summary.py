@@ -62,6 +62,8 @@ def format_summary(summary: SummaryJson, entries: Sequence[JobJson]) -> list[Cel
     conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
     if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
         lines.append(_format_cluster(cluster, conditions))
+    if location := summary.get("default_store"):
+        lines.append(Cell(f"state store: {sanitize(location)}"))
     lines += [Cell(sanitize(text)) for text in format_pools(to_rows(summary.get("pools", [])))]
     for reason, text in _join_store_errors(conditions).items():
         is_warning = reason in ("stopping", "drained") or reason.endswith("-warning")

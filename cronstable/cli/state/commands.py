@@ -22,6 +22,7 @@ from cronstable.cli.state.check import find_damage
 from cronstable.cli.state.items import Item, list_items
 from cronstable.cli.state.join import StoreJoiner
 from cronstable.cli.state.joining_server import JoiningServer, find_joining_server
+from cronstable.cli.state.located_store import LocatedStore
 from cronstable.cli.state.repeats import advise_on_repeats, find_newest_times, list_repeated_jobs
 from cronstable.configured_store import ConfiguredStore
 from cronstable.engine.state.garbage_collection import Deleted, GarbageScan
@@ -365,7 +366,7 @@ def _format_names(names: list[str]) -> str:
 
 def _load_store(path: str) -> ConfiguredStore:
     try:
-        return ConfiguredStore(path)
+        return LocatedStore(path)
     except InvalidSettings as error:
         raise click.ClickException(str(error)) from None
 

@@ -1,17 +1,27 @@
-"""Stores a marker for each @reboot run, so that the job runs once per boot of the operating system."""
+"""Stores a marker for each @reboot run, so that the job runs once per boot of the machine or container."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH, Marker, RebootDecision, decide_start, parse_boot_id
+from cronstable.engine.schedule.rules.reboot import (
+    BOOT_ID_PATH,
+    INIT_STAT_PATH,
+    Boot,
+    Marker,
+    RebootDecision,
+    decide_start,
+    parse_boot_id,
+    parse_init_start,
+)
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
@@ -46,6 +56,12 @@ class BootMarkers:
         """True if a state store is configured."""
         return self._state.configured
 
+    def is_used_for(self, job: Job) -> bool:
+        """Return False if the job runs at each start of the daemon. Only a written ``state`` section changes that."""
+        policy = self._state.policy
+        is_default_store = policy is not None and policy.is_default
+        return not (is_default_store or job.options.at_each_start)
+
     @property
     def fail_closed(self) -> bool:
         """True if a job must not run when its marker cannot be read or written."""
@@ -54,26 +70,35 @@ class BootMarkers:
     async def boot_id(self) -> str | None:
         """Return the operating system's boot id, or None if it cannot be read."""
         if self._boot_id is None:
-            try:
-                self._boot_id = parse_boot_id(await self._threads.run(self._read, timeout=READ_TIMEOUT))
-            except (OSError, TimeoutError):
-                return None
+            self._boot_id = parse_boot_id(await self._read(BOOT_ID_PATH))
         return self._boot_id
 
-    def _read(self) -> str:
-        fd = self._fs.open(BOOT_ID_PATH, os.O_RDONLY)
+    async def _identify_boot(self) -> Boot | None:
+        kernel = await self.boot_id()
+        return None if kernel is None else Boot(kernel, parse_init_start(await self._read(INIT_STAT_PATH)))
+
+    async def _read(self, path: str) -> str:
+        """Return the text of a file in /proc, or "" if it cannot be read."""
         try:
-            return self._fs.read(fd, 256).decode("ascii", "replace")
+            return await self._threads.run(partial(self._read_blocking, path), timeout=READ_TIMEOUT)
+        except (OSError, TimeoutError):
+            return ""
+
+    def _read_blocking(self, path: str) -> str:
+        fd = self._fs.open(path, os.O_RDONLY)
+        try:
+            return self._fs.read(fd, 4096).decode("ascii", "replace")
         finally:
             self._fs.close(fd)
 
     async def decide(self, job: Job) -> RebootDecision:
         """Decide from the stored markers whether an @reboot job runs on this host."""
-        boot = await self.boot_id()
+        boot = await self._identify_boot()
         return decide_start(
             await self._read_markers(job),
             host=self._loaded.node,
             boot=boot,
+            now=self._clock.now(),
             survives=self.has_survivor(job.name),
             fail_closed=self._state.fail_closed,
         )
@@ -105,7 +130,7 @@ class BootMarkers:
 
     async def mark(self, job: Job, *, survived: bool = False) -> bool:
         """Write the job's marker for this boot. Return True if the store confirmed it."""
-        boot = await self.boot_id()
+        boot = await self._identify_boot()
         if boot is None:
             return False
         marker = Marker(self._loaded.node, boot, hash_job(job), self._clock.now().wall, survived)

@@ -34,7 +34,7 @@ MARK_TIMEOUT: Seconds = 30.0
 class RebootJobs:
     """Runs each @reboot job once: at once if it is local to this node, or else when this node owns it.
 
-    With a state store, a local job runs once per boot of the operating system, unless it has ``atEachStart``. A
+    With ``state``, a local job runs once per boot of the machine or container, unless it has ``atEachStart``. A
     deferred job waits until it has run somewhere or no longer needs an owner. It keeps waiting while it is missing
     from the configuration. The marker is written before the run starts, so the next leader never repeats it.
 
@@ -121,7 +121,7 @@ class RebootJobs:
             if deferred:
                 self._pending.append(name)
             return
-        if job.options.at_each_start:
+        if not markers.is_used_for(job):
             start = RebootDecision.SURVIVES if markers.has_survivor(name) else RebootDecision.RUN
         elif (start := await markers.decide(job)) is RebootDecision.RUN:
             start = decide_after_marking(await markers.mark(job), fail_closed=markers.fail_closed)

@@ -122,7 +122,7 @@ class StateClient:
 
     @property
     def configured(self) -> bool:
-        """True if the configuration has a ``state`` section."""
+        """True if the daemon has a state store, which may be the default one."""
         return self.policy is not None
 
     @property
@@ -146,7 +146,7 @@ class StateClient:
         return MappingProxyType(self._dropped)
 
     def status(self) -> StateStatus | None:
-        """Return the store's health and counters, or None without a ``state`` section."""
+        """Return the store's health and counters, or None without a store."""
         if self.policy is None:
             return None
         return StateStatus(
@@ -157,6 +157,7 @@ class StateClient:
             warning=self._store_warning,
             max_runs_per_job=self.policy.max_runs_per_job,
             fail_closed=self.policy.fail_closed,
+            is_default=self.policy.is_default,
             pending=len(self._queue),
             dropped=MappingProxyType(dict(self._dropped)),
             operations=self._operations.counts(),

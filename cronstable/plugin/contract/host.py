@@ -65,6 +65,7 @@ class StateStatus:
     ``write_error``: why the latest write failed, or None. A full store can be open and still refuse writes.
     ``warning``: the latest result of the store's ``find_warning``, or None.
     ``max_runs_per_job``: the number of rows that a job's history keeps, or None if it keeps all.
+    ``is_default``: the configuration has no ``state`` section, and the store is in the daemon's state directory.
     """
 
     backend: str
@@ -83,6 +84,7 @@ class StateStatus:
     write_error: str | None = None
     warning: str | None = None
     max_runs_per_job: int | None = None
+    is_default: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +116,7 @@ class HostSnapshot:
     ``ready``: the configuration is loaded, and every backend has either started or failed.
     ``stopping``: a shutdown is in progress.
     ``fleet``: the latest report on all nodes, or None if the nodes do not exchange reports.
-    ``state``: the health of the state store, or None without a ``state`` section.
+    ``state``: the health of the state store, or None without a store.
     ``tally``: this node's metrics since the daemon started.
     ``certificates``: the expiry (Unix time) of each registered certificate, by use and file.
     ``slots``: cluster-wide concurrency slots (``concurrencyScope: cluster``), by job.

@@ -172,7 +172,7 @@ def describe_job_schedule(snapshot: HostSnapshot, job: Job) -> str:
         return "removed"
     if snapshot.election_configured and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
         return describe(job.schedule, once_per="job set")
-    if snapshot.state is None or job.options.at_each_start:
+    if snapshot.state is None or snapshot.state.is_default or job.options.at_each_start:
         return describe(job.schedule, once_per="start")
     return describe(job.schedule, once_per="boot")
 

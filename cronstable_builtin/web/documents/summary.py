@@ -28,7 +28,7 @@ from cronstable_builtin.web.documents.peer_conditions import describe_peers
 
 def summarize(snapshot: HostSnapshot, wall: float) -> SummaryJson:
     """Return the body of GET /summary."""
-    return {
+    summary: SummaryJson = {
         "version": snapshot.version,
         "node_name": snapshot.node_name,
         "generated_at": format_time(wall),
@@ -38,6 +38,10 @@ def summarize(snapshot: HostSnapshot, wall: float) -> SummaryJson:
         "cluster": _summarize_cluster(snapshot),
         **describe_conditions(snapshot, **describe_peers(snapshot)),
     }
+    state = snapshot.state
+    if state is not None and state.is_default and state.info is not None:
+        summary["default_store"] = state.info.location
+    return summary
 
 
 def _describe_reload(health: ReloadHealth) -> ReloadJson:

@@ -76,6 +76,37 @@ async def test_the_next_boot_runs_it_again_and_so_does_a_restart_without_a_store
         assert len(machine.starts) == 2
 
 
+@pytest.mark.parametrize(("init_starts", "runs"), [([7, 7, 90_000, 90_000], 2), ([7, None, None], 1)])
+@virtual
+async def test_the_start_of_a_container_is_a_boot_unless_its_first_process_is_hidden(init_starts, runs):
+    async with Machine().running() as machine:
+        for tick in init_starts:
+            machine.init_start = tick
+            await machine.live()
+        assert len(machine.starts) == runs
+
+
+@virtual
+async def test_a_leaders_job_does_not_run_again_in_a_new_container():
+    async with Machine(reboot(), reboot("own", clusterPolicy="EveryNode"), election="claims").running() as machine:
+        for tick in (7, 90_000):
+            machine.init_start = tick
+            await machine.live()
+        assert sorted(start.job for start in machine.starts) == ["job", "own", "own"]
+
+
+@virtual
+async def test_a_new_container_does_not_add_the_last_ones_retry_to_its_own_run():
+    job = reboot(onFailure={"retry": {"maximumRetries": 1, "initialDelay": 15}})
+    async with Machine(job).running() as machine:
+        machine.failing.add("job")
+        await machine.live()
+        machine.failing.clear()
+        machine.init_start = 90_000
+        await machine.start(wait=60)
+        assert len(machine.starts) == 2
+
+
 @virtual
 async def test_another_host_has_a_run_of_its_own():
     async with Machine(state="shared").running() as machine:
