@@ -24,6 +24,7 @@ from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBa
 from cronstable.plugin.manager import Provided
 from cronstable.system.share_reads import NO_ANSWER, ShareReads
 
+DEFAULT_CATCH_UP_WINDOW: Final[Seconds] = 600.0
 _DISABLED: Final = " (the job is disabled)"
 _TOLERATED: Final = " (the runs or messages that need it fail)"
 _READ_AGAIN: Final = frozenset({"jobs", "defaults", "sharedDefaults", "notify", "heartbeat"})
@@ -65,7 +66,7 @@ class StateConfig(Struct, frozen=True):
     gc_grace: Seconds | None = 604_800.0
     max_ops_per_second: float = 0.0
     slot_ttl: Seconds = 30.0
-    catch_up_window: Seconds = 0.0
+    catch_up_window: Seconds = DEFAULT_CATCH_UP_WINDOW
     is_default: bool = False
 
 
@@ -138,6 +139,11 @@ class Config(Struct, frozen=True, dict=True):
     def name_node(self, hostname: str) -> str:
         """Return the node's name. Outside a cluster, a renamed server keeps the one that its imported jobs have."""
         return (self.own_host or hostname) if self.cluster is None else self.cluster.node_name
+
+    @property
+    def catch_up_window(self) -> Seconds:
+        """``state.catchUpWindow``. A daemon without a store has the default too, which then covers only a freeze."""
+        return DEFAULT_CATCH_UP_WINDOW if self.state is None else self.state.catch_up_window
 
     @property
     def lacks_env_file(self) -> bool:
