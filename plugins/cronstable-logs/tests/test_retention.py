@@ -2,6 +2,7 @@
 
 import os
 import time
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -10,6 +11,7 @@ from cronstable_logs.folder import Folder
 from cronstable_logs.retention import Limits, Sweep
 
 from cronstable.testing.clock import VirtualClock
+from cronstable.testing.host import FakeHost
 
 pytestmark = pytest.mark.anyio
 DAY = 86_400
@@ -47,10 +49,25 @@ async def test_old_logs_go_and_other_files_stay(open_node, tmp_path):
     assert not (logs / "removed").exists()
 
 
+@pytest.mark.parametrize("order", [sorted, lambda entries, key: sorted(entries, key=key, reverse=True)])
+async def test_without_keep_each_jobs_newest_log_stays(open_node, tmp_path, monkeypatch, order):
+    snapshot, scan = FakeHost.snapshot, Folder.scan
+    monkeypatch.setattr(FakeHost, "snapshot", lambda host: replace(snapshot(host), jobs={"rare": None}))
+    monkeypatch.setattr(Folder, "scan", lambda *given: order(scan(*given), key=lambda entry: entry.changed_at))
+    kept = [plant(tmp_path, "rare", "last", 500), plant(tmp_path, "rare", "last", 501, suffix=".earlier")]
+    kept += [plant(tmp_path, "elsewhere", "last", 366), plant(tmp_path, "daily", "last", 29)]
+    kept += [plant(tmp_path, "running", "last", 31), plant(tmp_path, "running", "active", 0, ending="")]
+    gone = [plant(tmp_path, "rare", "first", 900), plant(tmp_path, "elsewhere", "first", 390)]
+    gone += [plant(tmp_path, "daily", "first", 31), plant(tmp_path, "removed", "last", 401)]
+    async with open_node(path=tmp_path):
+        await pass_time(1)
+    assert [path for path in [*gone, *kept] if path.exists()] == kept
+
+
 async def test_a_frequent_job_does_not_push_out_a_monthly_one(open_node, tmp_path):
     for month in (1, 2):
         plant(tmp_path, "monthly", f"m{month}", 30 * month, size=20_000)
-    async with open_node(path=tmp_path, maxSize="200KiB") as node:
+    async with open_node(path=tmp_path, keep=None, maxSize="200KiB") as node:
         for number in range(100):
             node.start("frequent", f"{number:02}", ["x" * 10_000]).close()
             await pass_time(2)

@@ -107,6 +107,19 @@ async def test_old_objects_go_and_foreign_ones_stay(server, open_node):
         assert await node.read() is None
 
 
+async def test_without_keep_the_newest_object_of_a_job_stays(server, open_node, monkeypatch):
+    section = server.build_section()
+    newest = ".index/job/second", LOG.replace("run", "second")
+    async with open_node(**section) as node:
+        node.start(texts=["text"]).close()
+        await wait_for_keys(server, section, ".index/job/run", LOG)
+        node.start(run_id="second", texts=["text"]).close()
+        await wait_for_keys(server, section, *sorted([".index/job/run", LOG, *newest]))
+    monkeypatch.setattr("cronstable_logs.settings.DEFAULT_KEEP", 1)
+    async with open_node(**section):
+        await wait_for_keys(server, section, *newest)
+
+
 async def test_an_object_that_cannot_be_deleted_does_not_end_the_sweep(server, open_node):
     section = server.build_section()
     logs = [LOG.replace("job", job) for job in "abc"]

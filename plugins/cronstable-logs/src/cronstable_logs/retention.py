@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Final
 
 from msgspec import Struct
@@ -14,14 +14,17 @@ from cronstable_logs.shares import compute_share
 
 ACTIVE_FOR: Final[Seconds] = 6 * HEARTBEAT
 """How long after its last change a log without an end counts as that of an active run."""
+KEEP_UNKNOWN: Final[Seconds] = 400 * 86_400
+"""How long the newest log of a job that this node lacks is spared. Another node may run that job once a year."""
 _ENTRIES_AT_ONCE: Final = 20_000
 
 
 class Limits(Struct, frozen=True):
-    """The age and the total size of logs. None is no limit."""
+    """The age and the total size of logs. None is no limit. With ``spares_newest``, a job's newest log stays."""
 
     keep: Seconds | None
     max_size: int | None
+    spares_newest: bool = False
 
 
 class _Usage(Struct):
@@ -31,15 +34,31 @@ class _Usage(Struct):
     older: int = 0
     active: int = 0
 
+    def add_finished(self, entry: Entry) -> None:
+        if self.latest is None or _get_order(entry) > _get_order(self.latest):
+            self.older += self.latest.size if self.latest else 0
+            self.latest = entry
+        else:
+            self.older += entry.size
+
 
 class Sweep:
     """One pass over a location. ``now`` is None if the time is in doubt. Then no log is removed for its age.
 
+    ``known`` has the folders of this node's jobs.
     Afterwards, ``size`` is the total that is left, and ``evicted`` the number of logs that were removed for space.
     """
 
-    def __init__(self, location: Location, limits: Limits, now: float | None, is_stopped: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        location: Location,
+        limits: Limits,
+        now: float | None,
+        is_stopped: Callable[[], bool],
+        known: Container[str] = (),
+    ) -> None:
         self._location, self._limits, self._now, self._is_stopped = location, limits, now, is_stopped
+        self._known = known
         self.size = 0
         self.evicted = 0
         self.error: OSError | None = None
@@ -61,18 +80,43 @@ class Sweep:
                 excess -= self._evict(entry)
 
     def _remove_expired(self, folder: str) -> _Usage:
-        usage, keep = _Usage(), self._limits.keep
+        usage = _Usage()
+        spared: list[Entry] = []
         for entry in self._scan(folder):
             if self._is_active(entry):
                 usage.active += entry.size
-            elif keep is not None and self._now is not None and self._now - entry.changed_at > keep:
-                self._remove(entry)
-            elif usage.latest is None or _get_order(entry) > _get_order(usage.latest):
-                usage.older += usage.latest.size if usage.latest else 0
-                usage.latest = entry
+            elif not self._is_older(entry, self._limits.keep):
+                usage.add_finished(entry)
+            elif self._may_spare(entry):
+                spared = self._keep_newest_run(spared, entry)
             else:
-                usage.older += entry.size
+                self._remove(entry)
+        has_newer = usage.latest is not None
+        for entry in spared:
+            if has_newer:
+                self._remove(entry)
+            else:
+                usage.add_finished(entry)
         return usage
+
+    def _is_older(self, entry: Entry, age: Seconds | None) -> bool:
+        return age is not None and self._now is not None and self._now - entry.changed_at > age
+
+    def _may_spare(self, entry: Entry) -> bool:
+        if not self._limits.spares_newest:
+            return False
+        return entry.name.folder in self._known or not self._is_older(entry, KEEP_UNKNOWN)
+
+    def _keep_newest_run(self, spared: list[Entry], entry: Entry) -> list[Entry]:
+        """Return the entries of the newer of two runs, and remove the other's. In a folder, a run can have several."""
+        if not spared or spared[0].name == entry.name:
+            return [*spared, entry]
+        if _get_order(entry) < max(map(_get_order, spared)):
+            self._remove(entry)
+            return spared
+        for each in spared:
+            self._remove(each)
+        return [entry]
 
     def _remove_oldest(self, folder: str, usage: _Usage, excess: int) -> None:
         while excess > 0 and usage.latest:

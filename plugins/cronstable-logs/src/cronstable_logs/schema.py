@@ -57,8 +57,8 @@ SCHEMA: Final[JsonSchema] = {
             "type": ["number", "null"],
             "format": "seconds",
             "minimum": 1,
-            "default": 30 * 86_400,
-            "description": "How long a log is kept after its last line. Null sets no limit.",
+            "description": "How long a log is kept after its last line. Null sets no limit. "
+            "By default, 30 days, and each job's newest log stays.",
             "examples": ["90d"],
         },
         "maxSize": {
@@ -74,5 +74,5 @@ SCHEMA: Final[JsonSchema] = {
         **S3_KEYS,
         **URL_KEYS,
     },
-    "examples": [{"path": "/var/log/cronstable", "keep": "30d"}],
+    "examples": [{"path": "/var/log/cronstable"}],
 }

@@ -15,6 +15,7 @@ from msgspec import Struct
 from cronstable.api import InvalidSettings, Problem, Seconds, SecretSource, Section
 from cronstable_logs.schema import S3_KEYS, URL_KEYS
 
+DEFAULT_KEEP: Final[Seconds] = 30 * 86_400
 DEFAULT_RUN_SIZE: Final = 512 << 20
 DEFAULT_SPOOL_SIZE: Final = 1 << 30
 MIN_SIZE: Final = 64 << 10
@@ -33,12 +34,16 @@ class Remote(Struct, frozen=True):
 
 
 class Settings(Struct, frozen=True):
-    """The parsed section. ``location`` is a folder's path or a ``Remote``. Sizes are bytes, and None is no limit."""
+    """The parsed section. ``location`` is a folder's path or a ``Remote``. Sizes are bytes, and None is no limit.
+
+    ``spares_newest``: ``keep`` is not written, so it does not apply to a job's newest log.
+    """
 
     location: str | Remote
     keep: Seconds | None
     max_size: int | None
     max_run_size: int
+    spares_newest: bool
 
 
 def parse(section: Section) -> Settings:
@@ -53,7 +58,10 @@ def parse(section: Section) -> Settings:
     if problems:
         raise InvalidSettings(problems)
     spool_size = sizes["maxSpoolSize"] or max(DEFAULT_SPOOL_SIZE, 2 * per_run)
-    return Settings(given.get("path") or _build_remote(given, spool_size), given.get("keep"), total, per_run)
+    location = given.get("path") or _build_remote(given, spool_size)
+    if "keep" in section:
+        return Settings(location, given.get("keep"), total, per_run, spares_newest=False)
+    return Settings(location, DEFAULT_KEEP, total, per_run, spares_newest=True)
 
 
 def _parse_size(key: str, given: Mapping[str, Any], problems: list[Problem]) -> int | None:

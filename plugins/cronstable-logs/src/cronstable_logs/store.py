@@ -72,7 +72,7 @@ async def open_store(settings: Settings, host: Host) -> AsyncIterator[LogStore]:
 async def _open_folder(path: str, settings: Settings, host: Host) -> AsyncIterator[LogStore]:
     folder = Folder(lambda: path, host.ids.token(), host.fs)
     health = Health(host, folder, "logs-probe", None)
-    sweeper = Sweeper(host, folder, Limits(settings.keep, settings.max_size), health, partial(_log_removal, host))
+    sweeper = Sweeper(host, folder, _get_limits(settings), health, partial(_log_removal, host))
     writers = Writers(host, folder, settings.max_run_size, lambda name, file: _count(sweeper, file))
 
     def find_problem() -> str | None:
@@ -92,7 +92,7 @@ async def _open_url(remote: Remote, settings: Settings, host: Host) -> AsyncIter
     connection, spool = Connection(host, remote), Spool(remote, os.environ)
     bucket, folder = Bucket(connection, host.ids.token()), Folder(spool.open)
     health = Health(host, bucket, "logs-probe-url", connection.refresh)
-    sweeper = Sweeper(host, bucket, Limits(settings.keep, settings.max_size), health, partial(_log_removal, host))
+    sweeper = Sweeper(host, bucket, _get_limits(settings), health, partial(_log_removal, host))
     spool_health = Health(host, folder, "logs-probe", None)
     spool_sweeper = Sweeper(host, folder, Limits(None, remote.max_spool_size), spool_health, partial(_log_loss, host))
     uploads = Uploads(host, spool, bucket, health, sweeper)
@@ -121,6 +121,10 @@ async def _open_url(remote: Remote, settings: Settings, host: Host) -> AsyncIter
     finally:
         spool.close()
         await connection.close()
+
+
+def _get_limits(settings: Settings) -> Limits:
+    return Limits(settings.keep, settings.max_size, settings.spares_newest)
 
 
 def _count(sweeper: Sweeper, file: LogFile) -> None:

@@ -9,6 +9,7 @@ from typing import Final
 from cronstable.api import Host, Seconds
 from cronstable_logs.failures import describe
 from cronstable_logs.location import Location
+from cronstable_logs.names import encode_job
 from cronstable_logs.retention import Limits, Sweep
 from cronstable_logs.wakeup import Wakeup
 
@@ -114,7 +115,8 @@ class Sweeper:
 
     async def _sweep(self) -> None:
         self._added = 0
-        sweep = Sweep(self._location, self._limits, self._health.estimate_time(), lambda: self._is_stopped)
+        folders = {encode_job(job) for job in self._host.snapshot().jobs}
+        sweep = Sweep(self._location, self._limits, self._health.estimate_time(), lambda: self._is_stopped, folders)
         try:
             await self._host.threads.run(sweep.run, timeout=SWEEP_TIMEOUT, lane="logs-sweep")
         except OSError as error:
