@@ -151,7 +151,7 @@ def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
     # Only the new version knows this event.
     site.type_in(f"echo '    - new_event' >>{FOLDER}/_common.yaml")
     before = site.describe_nodes()
-    plan = site.deploy("--check --limit node-b")
+    plan = site.deploy("--check --limit node-b -e cronstable_guard=true")
     assert f"NOT CONFIRMED (node-b): The code changes from {LAST_RELEASE} (installed by hand) to {NEW_VERSION}" in plan
     assert site.describe_nodes() == before
 

@@ -325,7 +325,7 @@ def run(tmp_path):
 @needs_ansible
 def test_the_guard_takes_each_confirmation_only_from_the_command_line(run, tmp_path):
     def review(deployed, *options, **variables):
-        node = {"cronstable_guard": True, "cronstable_plan": {"risks": {"store": "It moves."}, "commit": deployed}}
+        node = {"cronstable_plan": {"risks": {"store": "It moves.", "code:9.0": "It is new."}, "commit": deployed}}
         write_tree(tmp_path, {"host_vars/localhost.json": json.dumps(node | variables)})
         output = run("ansible-playbook", "-i", "hosts", "play.yml", *options)
         return "failed=0" in output, output
@@ -339,10 +339,12 @@ def test_the_guard_takes_each_confirmation_only_from_the_command_line(run, tmp_p
     assert review(older, "-e", "cronstable_confirm=store")[0]
     passes, output = review(newer, "-e", "cronstable_confirm=store")
     assert (passes, f"-e cronstable_confirm=history:{newer[:8]},store" in output) == (False, True)
+    passes, output = review(older, "-e", "cronstable_guard=true")
+    assert (passes, "-e cronstable_confirm=code:9.0,store" in output) == (False, True)
     passes, output = review(older, cronstable_confirm="store")
     assert (passes, "give it with -e" in output) == (False, True)
     passes, output = review(newer, cronstable_guard=False)
-    assert (passes, output.count("WARNING (localhost)")) == (True, 2)
+    assert (passes, output.count("WARNING (localhost)")) == (True, 3)
     passes, output = review(older, cronstable_guard=False, cronstable_plan={"risks": {"imported:a": "", "store": ""}})
     assert (passes, '-e cronstable_confirm=imported:a"' in output) == (False, True)
 

@@ -1,7 +1,7 @@
 ---
 # docs/reference/ansible.md describes these variables.
 cronstable_folder: cronstable.d
-cronstable_guard: false
+cronstable_guard: null
 cronstable_plugins: []
 cronstable_packages: []
 cronstable_wheels: ""

@@ -13,7 +13,9 @@ from ansible.utils.vars import load_extra_vars
 
 CONFIRM = "cronstable_confirm"
 ALWAYS_GUARDED = "imported:"
-"""Begins the words of the risks that need a confirmation even without ``cronstable_guard``."""
+"""Begins the words of the risks that need a confirmation even with ``cronstable_guard: false``."""
+NEW_CODE = "code:"
+"""Begins the words of the risks that need a confirmation only with ``cronstable_guard: true``."""
 
 
 class History:
@@ -45,7 +47,16 @@ class History:
         yield f"history:{deployed[:8]}", f"{text} {remedy}"
 
 
-def review(plans: Mapping[str, Any], history: History, confirmed: list[str], *, is_guarded: bool) -> dict[str, object]:
+def needs_confirmation(word: str, *, guard: bool | None) -> bool:
+    """``guard`` is None if the site does not set ``cronstable_guard``."""
+    if guard is None:
+        return not word.startswith(NEW_CODE)
+    return guard or word.startswith(ALWAYS_GUARDED)
+
+
+def review(
+    plans: Mapping[str, Any], history: History, confirmed: list[str], *, guard: bool | None
+) -> dict[str, object]:
     """Return the ``lines`` of the whole plan, which end with the risks. Nodes with the same lines share them."""
     reports: dict[tuple[str, ...], list[str]] = {}
     risks: dict[tuple[str, str], list[str]] = {}
@@ -55,11 +66,12 @@ def review(plans: Mapping[str, Any], history: History, confirmed: list[str], *, 
         for risk in (*plan.get("risks", {}).items(), *history.list_risks(plan.get("commit", ""))):
             risks.setdefault(risk, []).append(node)
     lines = [line for report, nodes in reports.items() for line in (f"On {', '.join(nodes)}:", *report)]
+    is_guarded = guard is not False
     if is_guarded and not history.head:
         lines.append("Keep your site in git. Without a commit, the guard cannot notice an older copy of it.")
     elif is_guarded and history.has_edits():
         lines.append("Commit and push your edits. Until you deploy that commit, the guard does not protect them.")
-    words = sorted({word for word, _ in risks if is_guarded or word.startswith(ALWAYS_GUARDED)})
+    words = sorted({word for word, _ in risks if needs_confirmation(word, guard=guard)})
     for (word, text), nodes in risks.items():
         label = "Confirmed" if word in confirmed else "NOT CONFIRMED" if word in words else "WARNING"
         lines.append(f"{label} ({', '.join(nodes)}): {text}")
@@ -73,11 +85,11 @@ class LookupModule(LookupBase):  # type: ignore[misc]  # Ansible has no types
     """``lookup('cronstable_review', folder, ...)`` gives ``lines``, ``is_refused`` and the site's ``commit``."""
 
     def run(
-        self, terms: list[str], variables: Mapping[str, object], *, plans: Mapping[str, Any], is_guarded: bool
+        self, terms: list[str], variables: Mapping[str, object], *, plans: Mapping[str, Any], guard: bool | None
     ) -> list[dict[str, object]]:
         options = load_extra_vars(self._loader)
         if CONFIRM in variables and CONFIRM not in options:
             raise AnsibleError(f"{CONFIRM} is for one deployment; remove it from your files, and give it with -e")
         given = options.get(CONFIRM, "")
         confirmed = [str(word).strip() for word in (given if isinstance(given, list) else str(given).split(","))]
-        return [review(plans, History(terms[0]), confirmed, is_guarded=is_guarded)]
+        return [review(plans, History(terms[0]), confirmed, guard=guard)]

@@ -5,7 +5,8 @@
     - name: Compare the risks with the confirmation
       ansible.builtin.set_fact:
         cronstable_review: >-
-          {{ lookup('cronstable_review', cronstable_folder_path, is_guarded=cronstable_guard | bool,
+          {{ lookup('cronstable_review', cronstable_folder_path,
+                    guard=none if cronstable_guard is none else cronstable_guard | bool,
                     plans=dict(ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, 'cronstable_plan')))) }}
 
     - name: Show the plan
