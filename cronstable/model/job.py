@@ -104,7 +104,9 @@ class JobOptions:
 
     @property
     def repairs_paused(self) -> bool:
-        """True if ``onPaused`` is ``repair``."""
+        """True if ``onPaused`` is ``repair``, which is the default with ``onMissed: run-all``."""
+        if not has_on_paused(self):
+            return self.on_missed is OnMissed.RUN_ALL
         return bool(self._read("onPaused") == "repair")
 
     @property
@@ -236,6 +238,11 @@ class JobOptions:
     def build_schemas() -> dict[str, Mapping[str, Any]]:
         """Return the JSON Schema of each job key that the host itself reads, by its dotted path within a job."""
         return {name: key.build_schema() for name, key in JOB_KEYS.items() if key.schema}
+
+
+def has_on_paused(options: JobOptions) -> bool:
+    """Return True if the job writes ``onPaused``."""
+    return "onPaused" in options.raw and "onPaused" not in options.overridden
 
 
 def get_alert_policy(options: JobOptions) -> AlertPolicy | None:

@@ -90,6 +90,7 @@ class Move(Struct, frozen=True):
     ``past`` has the times that have had their run, and is complete after ``known_after``. Up to that time, each time of
     the old schedule counts as run.
     ``old_stops`` and ``new_stops`` are sorted. They say what the present pauses skip, without the edit and with it.
+    ``inherits_repair``: the job has ``onPaused: repair``, even if only a parent gives it that.
     """
 
     job: Job
@@ -100,6 +101,11 @@ class Move(Struct, frozen=True):
     past: Sequence[EpochSeconds] = ()
     old_stops: Sequence[Stop] = ()
     new_stops: Sequence[Stop] = ()
+    inherits_repair: bool = False
+
+    @property
+    def _repairs_paused(self) -> bool:
+        return self.inherits_repair or self.job.options.repairs_paused
 
     def with_past(self, found: Sequence[PastOccurrence], known_after: EpochSeconds) -> Move:
         """Return the move with the account's occurrences. They differ from ``old`` after an earlier edit."""
@@ -109,7 +115,7 @@ class Move(Struct, frozen=True):
         return replace(self, past=past, known_after=known_after)
 
     def _counts_as_run(self, occurrence: PastOccurrence) -> bool:
-        if occurrence.cause == Reason.PAUSED and self.job.options.repairs_paused:
+        if occurrence.cause == Reason.PAUSED and self._repairs_paused:
             return True  # Its repair will run it after the pause.
         if occurrence.standing == Standing.LEFT_OUT:
             return False
@@ -142,7 +148,7 @@ class Move(Struct, frozen=True):
         if not is_once and not (is_day and self.needs_each):
             return None
         # With `onPaused: repair`, a paused time gets its run after the pause.
-        old_stops, new_stops = ((), ()) if self.job.options.repairs_paused else (self.old_stops, self.new_stops)
+        old_stops, new_stops = ((), ()) if self._repairs_paused else (self.old_stops, self.new_stops)
         dropped -= _count_stopped(old, first, end, self.now, old_stops)
         coming -= _count_stopped(new, first, end, self.now, new_stops)
         fewest, most = sorted((old_passed + dropped, new_passed + coming))
@@ -183,7 +189,7 @@ class Move(Struct, frozen=True):
         purpose = f"skip the run of {format_utc(at)}"
         if until - self.now > LONGEST_PAUSE:
             purpose += " (a pause lasts at most 30 days, so wait two days)"
-        if self.job.options.repairs_paused:
+        if self._repairs_paused:
             purpose += f" (when the pause has ended, type `{dismiss}`)"
         return Remedy(purpose, self._format_command("pause", "--until", self._format_local(until)))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Iterable
 from typing import Final
 
@@ -109,7 +110,8 @@ class MoveWatch:
         if own is None or own.former is None:
             return None
         edited_at = min(now, int(own.former.in_force_until) + 1)
-        move = Move(job, own.former.job.schedule, edited_at, own.needs_each, known_after=edited_at)
+        repairs = own.repairs_paused_after < math.inf
+        move = Move(job, own.former.job.schedule, edited_at, own.needs_each, edited_at, inherits_repair=repairs)
         judged = own.judge_each(now - PAST_SECONDS, edited_at, MAX_PAST)
         found = [PastOccurrence(each.first, each.standing, each.cause, each.may_have_run) for each in judged]
         return move.with_past(found, known_after=_find_lost_until(own))

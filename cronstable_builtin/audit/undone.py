@@ -240,8 +240,8 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     def list_owing_pause(self, job: str) -> list[str]:
         """Return a job and its descendants, if one of them has ``onPaused: repair``."""
         names = [name for name in (job, *self._list_blocked(job)) if name in self.counted]
-        jobs = filter(None, map(self._loaded.jobs.get, names))
-        return names if any(each.options.repairs_paused for each in jobs) else []
+        starts = map(self._versions.index.get_repairs_paused_after, names)
+        return names if any(map(math.isfinite, starts)) else []
 
     def request(self, job: str, since: EpochSeconds) -> None:
         """Have a job's rows read back to ``since``. Its history is not trimmed meanwhile."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from cronstable.cli.terminal import convert_times
-from cronstable.engine.state.rules.versions import list_counted
+from cronstable.engine.state.rules.versions import list_counted, list_repairing
 from cronstable.model.decoding import decode_as
 from cronstable.model.move_advice import Advice, MoveAdvisor
 from cronstable.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, Stop, format_utc, sort_checked
@@ -58,13 +58,16 @@ def list_moves(
         return
     now = int(read_node_time(node))
     counted = set(list_counted(jobs, config.rules))
+    repairing = list_repairing(jobs, config.rules)
     entries = _fetch_pasts(node, [str(row.get("name")) for row in rows.values()])
     moves = {}
     for job in sort_checked((jobs[name] for name in rows), config.rules):
         row = rows[job.name]
         used = decode_as(list[str], to_mapping(row.get("keys")).get("except")) or ()
         old = read_old_schedule(row).with_calendars([each for each in config.calendars if each.name in used])
-        move = Move(job, old, now, needs_each=job.name in counted, known_after=now)
+        move = Move(
+            job, old, now, needs_each=job.name in counted, known_after=now, inherits_repair=job.name in repairing
+        )
         if (entry := entries.get(str(row.get("name")))) is not None:
             move = _add_past(move, entry)
         moves[job.name] = move

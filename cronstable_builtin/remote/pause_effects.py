@@ -63,7 +63,8 @@ def list_effects(node: NodeClient, selection: Selection, pause: PauseStateJson) 
     needing_each = set(_follow((name for name in keys if keys[name].get("onMissed") == OnMissed.RUN_ALL), children))
     due = {name: None for name in soon if name in needing_each}
     firsts = [name for name in due if due.keys().isdisjoint(parents.get(name, ()))]
-    repaired = [name for name in firsts if keys.get(name, {}).get("onPaused") == "repair"]
+    repairing = _list_repairing(keys, children)
+    repaired = [name for name in firsts if name in repairing]
     if repaired:
         names = format_names(repaired, MAX_JOBS_NAMED)
         yield f"the skipped times of {names} are to repair after the pause; then use `cronstable rerun --to-repair`"
@@ -73,6 +74,14 @@ def list_effects(node: NodeClient, selection: Selection, pause: PauseStateJson) 
     if rest := skipped[MAX_JOBS_ASKED:]:
         names = format_names(rest, MAX_JOBS_NAMED)
         yield f"warning: the pause can also skip needed times of {names}; `cronstable audit` lists them afterwards"
+
+
+def _list_repairing(keys: Mapping[str, Mapping[str, object]], children: Mapping[str, Sequence[str]]) -> set[str]:
+    """Return the jobs that have ``onPaused: repair``: as a key, by ``onMissed: run-all``, or from a parent."""
+    skipping = {name for name, own in keys.items() if own.get("onPaused") == "skip"}
+    roots = [name for name, own in keys.items() if "onPaused" in own or own.get("onMissed") == OnMissed.RUN_ALL]
+    heirs = {name: [child for child in each if child not in skipping] for name, each in children.items()}
+    return set(_follow((name for name in roots if name not in skipping), heirs))
 
 
 def _link_jobs(entries: Mapping[str, JobJson]) -> tuple[dict[str, list[str]], dict[str, list[str]]]:

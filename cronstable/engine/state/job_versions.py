@@ -27,6 +27,7 @@ from cronstable.engine.state.rules.versions import (
     StoredVersions,
     VersionIndex,
     apply_edit,
+    date_upgrade,
     describe_jobs,
     follow_lines,
     list_counted,
@@ -75,6 +76,7 @@ class JobVersions:
         self._latest: tuple[StoredVersions | None, Mapping[str, JobVersion]] = None, {}  # a cache of `find_stored`
         self._generation: int | None = None  # of the store that was read last
         self._writes: Sequence[Write | None] = ()
+        self._started_at = int(self._clock.now().wall)
         self._loaded_at: float | None = None
         self._arrival: Arrival | None = None
         self._is_confirmed = False  # this node was reloaded while it led, and ``_arrival`` does not show that yet
@@ -259,7 +261,7 @@ class JobVersions:
 
     def _apply(self, loaded: Mapping[str, JobVersion], at: EpochSeconds) -> list[JobVersion]:
         versions = [*follow_lines(self._stored.versions, self._loaded.names.lines.find_job, self._jobs)]
-        return self._apply_edit(versions, loaded, at)
+        return self._apply_edit(versions, date_upgrade(loaded, self._started_at), at)
 
     def _apply_edit(
         self, versions: Sequence[JobVersion], loaded: Mapping[str, JobVersion], at: EpochSeconds

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.engine.state.rules.versions import JobVersion
 from cronstable.model.clock import EpochSeconds
@@ -14,24 +16,33 @@ from cronstable.model.job import Job
 
 ROLLOUT_TIME: Final = 3600
 """The seconds that an edit may take to reach the leader."""
+_NEWER_FIELDS: Final = re.compile(r"(, repairs_paused=False)?, repairs_by_default=\w+, upgraded_at=\d+\)")
 
 
 class Arrival(Struct, frozen=True):
-    """The wall time ``at`` which a node got the jobs that have the hash ``jobs``. ``is_edit``: it had others before."""
+    """The wall time ``at`` which a node got the jobs that have the hash ``jobs``. ``is_edit``: it had others before.
+
+    ``defaults`` is a hash of the jobs that have ``onPaused: repair`` by default. Release 2.10 leaves it out.
+    """
 
     jobs: str
     at: float
     is_edit: bool
+    defaults: str | None = None
 
 
 def find_arrival(known: Arrival | None, loaded: Mapping[str, JobVersion], loaded_at: float) -> Arrival:
     """Return since when a node has had the ``loaded`` jobs. A restart with the same jobs changes nothing."""
-    # The hash is stored. A field that 2.6 lacks must not change it, or an upgrade would count as an edit.
-    text = ascii(sorted(loaded.items())).replace(", repairs_paused=False)", ")")
-    jobs = hashlib.blake2b(text.encode("ascii"), digest_size=8).hexdigest()
-    if known is not None and known.jobs == jobs:
-        return known
-    return Arrival(jobs, loaded_at, is_edit=known is not None)
+    # The hash is stored. A field that 2.6 or 2.10 lacks must not change it, or an upgrade would count as an edit.
+    jobs = _hash(_NEWER_FIELDS.sub(")", ascii(sorted(loaded.items()))))
+    defaults = _hash(ascii(sorted(job for job, each in loaded.items() if each.repairs_by_default)))
+    if known is not None and known.jobs == jobs and known.defaults in (None, defaults):
+        return replace(known, defaults=defaults)
+    return Arrival(jobs, loaded_at, is_edit=known is not None, defaults=defaults)
+
+
+def _hash(text: str) -> str:
+    return hashlib.blake2b(text.encode("ascii"), digest_size=8).hexdigest()
 
 
 def list_edited(before: Sequence[JobVersion], after: Sequence[JobVersion]) -> set[str]:

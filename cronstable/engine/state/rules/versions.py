@@ -21,7 +21,7 @@ from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.rules.calendar_dates import CalendarRecord
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.fingerprint import identify_schedule, read_schedule
-from cronstable.model.job import Job, JobOptions
+from cronstable.model.job import Job, JobOptions, has_on_paused
 from cronstable.model.job_names import NameUse
 from cronstable.model.job_rules import JobRules
 from cronstable.model.policies import ClusterPolicy, OnMissed
@@ -43,6 +43,8 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
     ``work`` identifies the command. ``nodes`` is None unless each node runs the job, and then has its ``onNodes``.
     ``line`` is the name and the line key that a line of a crontab had.
     ``rows_kept`` is the lowest limit that the history of a job with ``needs_each`` has had, or else 0.
+    ``repairs_paused``: the job writes ``onPaused: repair``. ``repairs_by_default``: it has that without the key. This
+    is None without ``needs_each``, and in a record of 2.10. It holds only after ``upgraded_at``.
     """
 
     job: str
@@ -58,6 +60,8 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
     line: tuple[str, str] | None = None
     rows_kept: int = 0
     repairs_paused: bool = False
+    repairs_by_default: bool | None = None
+    upgraded_at: EpochSeconds = 0
 
     @property
     def stored_name(self) -> str:
@@ -71,7 +75,9 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
 
     @property
     def repairs_paused_after(self) -> float:
-        """The time after which the skips of a pause are to repair. So a new key revives no old pause."""
+        """The time after which the skips of a pause are to repair. A new key or an upgrade revives no old pause."""
+        if self.repairs_by_default:
+            return max(self.since, self.upgraded_at)
         return self.since if self.repairs_paused else math.inf
 
     def make_job(self, calendars: Iterable[NamedCalendar], find_zone: Callable[[str], tzinfo | None]) -> Job:
@@ -104,15 +110,30 @@ def list_counted(jobs: Mapping[str, Job], rules: JobRules) -> list[str]:
     return [name for name in found if name in jobs and jobs[name].options.enabled]
 
 
+def list_repairing(jobs: Mapping[str, Job], rules: JobRules) -> set[str]:
+    """Return the jobs that have ``onPaused: repair``. A child without that key has it if a parent has it."""
+    found = {name for name, job in jobs.items() if job.options.repairs_paused}
+    heirs = {name for name in rules.scopes if name in jobs and not has_on_paused(jobs[name].options)}
+    while added := {name for name in heirs - found if not found.isdisjoint(rules.list_parents(name))}:
+        found |= added
+    return found
+
+
 def describe_jobs(
     jobs: Mapping[str, Job], rules: JobRules, counted: Mapping[str, int], line_keys: Mapping[str, str]
 ) -> dict[str, JobVersion]:
     """Return the versions of up to ``MAX_JOBS`` jobs. The ``counted`` ones come first, each with its limit of rows."""
     chosen = sorted(jobs.values(), key=lambda job: job.name not in counted)[:MAX_JOBS]
-    return {job.name: _describe_job(job, rules, counted, line_keys.get(job.name)) for job in chosen}
+    repairing = list_repairing(jobs, rules) if counted else ()
+    return {job.name: _describe_job(job, rules, counted, line_keys.get(job.name), repairing) for job in chosen}
 
 
-def _describe_job(job: Job, rules: JobRules, counted: Mapping[str, int], line_key: str | None) -> JobVersion:
+def _describe_job(
+    job: Job, rules: JobRules, counted: Mapping[str, int], line_key: str | None, repairing: Container[str]
+) -> JobVersion:
+    is_written = has_on_paused(job.options)
+    repairs = job.name in counted and job.name in repairing
+    repairs_by_default = repairs and not is_written
     return JobVersion(
         job.name,
         schedule=identify_schedule(job),
@@ -123,7 +144,8 @@ def _describe_job(job: Job, rules: JobRules, counted: Mapping[str, int], line_ke
         is_disabled=not job.options.enabled,
         line=(job.name, line_key) if line_key else None,
         rows_kept=counted.get(job.name, 0),
-        repairs_paused=job.name in counted and job.options.repairs_paused,
+        repairs_paused=repairs and is_written,
+        repairs_by_default=repairs_by_default if job.name in counted else None,
     )
 
 
@@ -155,6 +177,12 @@ def follow_lines(
             yield replace(each, job=each.job.removesuffix(suffix) + suffix)
 
 
+def date_upgrade(loaded: Mapping[str, JobVersion], started_at: EpochSeconds) -> dict[str, JobVersion]:
+    """Give the ``loaded`` jobs the daemon's start as ``upgraded_at``. A version that has such a time keeps its own."""
+    dated = {job: replace(each, upgraded_at=started_at) for job, each in loaded.items() if each.repairs_by_default}
+    return {**loaded, **dated}
+
+
 def apply_edit(
     known: Sequence[JobVersion], loaded: Mapping[str, JobVersion], names: Container[str], at: EpochSeconds
 ) -> list[JobVersion]:
@@ -182,8 +210,11 @@ def apply_edit(
 def continue_version(old: JobVersion, new: JobVersion) -> JobVersion | None:
     """Return one version for the times of both, or None if ``new`` is another version.
 
-    The command and the limit of rows may differ, because neither begins a new version.
+    The command and the limit of rows may differ, because neither begins a new version. Nor does the upgrade from 2.10.
     """
+    if old.repairs_by_default is None and new.repairs_by_default is not None:
+        old = replace(old, repairs_by_default=new.repairs_by_default, upgraded_at=new.upgraded_at)
+    new = replace(new, upgraded_at=old.upgraded_at)
     if replace(new, since=old.since, until=old.until, work=old.work, rows_kept=old.rows_kept) != old:
         return None
     return replace(new, since=old.since, rows_kept=min(old.rows_kept, new.rows_kept))
