@@ -28,8 +28,10 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
             "state.onStoreUnavailable": {
                 "type": "string",
                 "enum": ["degrade", "fail-closed"],
-                "default": "degrade",
-                "description": "What to do while the store is unavailable.",
+                "description": (
+                    "What to do while the store is unavailable. Without it, a run is missed only if it cannot check "
+                    "its lock or hold in a shared store."
+                ),
             },
             "state.gcGraceSeconds": {
                 "type": "integer",

@@ -34,7 +34,13 @@ from cronstable.model.runs import RunKey, RunRecord
 from cronstable.model.state_words import name_record
 from cronstable.plugin.contract.commands import Pause
 
-DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.FATE_UNKNOWN, Reason.STOPPING}
+DETAILED_SKIPS: Final = RULE_SKIPS | {
+    Reason.STARTING_DEADLINE,
+    Reason.CANCELLED,
+    Reason.FATE_UNKNOWN,
+    Reason.STOPPING,
+    Reason.STORE_UNAVAILABLE,
+}
 """The skips whose row keeps the ``detail`` of their evidence."""
 
 

@@ -193,6 +193,7 @@ _SAID_BY_DETAIL: Final = frozenset(
         Reason.PAUSED,
         Reason.DISABLED,
         Reason.FATE_UNKNOWN,
+        Reason.STORE_UNAVAILABLE,
         STUCK,
     }
 )

@@ -15,6 +15,7 @@ from cronstable_builtin.repairs.date_finder import DateFinder
 from cronstable_builtin.repairs.dismiss_commands import DismissCommands
 from cronstable_builtin.repairs.late_successes import LateSuccesses
 from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
+from cronstable_builtin.repairs.outage_misses import OutageMisses
 from cronstable_builtin.repairs.renamed_waits import RenamedWaits
 from cronstable_builtin.repairs.rerun_commands import RerunCommands
 from cronstable_builtin.repairs.rerun_planner import RerunPlanner
@@ -137,6 +138,17 @@ class RepairsFeature:
             clock=core.clock,
             log=core.log,
         )
+        self._outage_misses = OutageMisses(
+            tasks=core.tasks,
+            gate=core.gate,
+            state=core.state_client,
+            history=core.run_history,
+            catch_up=core.catch_up,
+            result_finder=self._result_finder,
+            rerun_planner=self.rerun_planner,
+            clock=core.clock,
+            log=core.log,
+        )
 
     def _build_dismissals(self, core: Components, view: ClusterViewFeature, audit: AuditFeature) -> None:
         confirmer = SuccessConfirmer(
@@ -163,7 +175,7 @@ class RepairsFeature:
 
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self.repairs, self._late_successes, self._renamed_waits]
+        return [self.repairs, self._late_successes, self._renamed_waits, self._outage_misses]
 
     @feature_hook
     def list_phases(self) -> Phases:

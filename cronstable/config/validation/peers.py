@@ -103,6 +103,8 @@ def is_store_shared(state: StateConfig | None) -> bool | None:
     """Return whether the nodes share the store, or None if that depends on the machine's mounts."""
     if state is None or state.backend.name == "memory":
         return False
+    if state.backend.name != "filesystem":
+        return True  # `topology` is filled in for every store, but only a directory reads it.
     return {"single-node": False, "auto": None}.get(str(state.section.get("topology")), True)
 
 

@@ -25,7 +25,7 @@ from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.job_state import judge_job
 from cronstable.model.policies import ClusterPolicy
-from cronstable.model.runs import RunRecord, merge_rows
+from cronstable.model.runs import RunKey, RunRecord, merge_rows
 
 
 class Checks(Struct, frozen=True):
@@ -53,6 +53,10 @@ CHECKS: Final[Mapping[Cause, Checks]] = {
 
 _STOPPING: Final = Decision(Verdict.SKIP, Reason.STOPPING)
 _MANUAL: Final = Decision(Verdict.RUN, Reason.MANUAL)
+_UNCHECKED: Final = "the state store did not answer, so `onlyIfLastSucceeded` could not be checked"
+_HOLD_UNKNOWN: Final = Decision(
+    Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "onlyIfLastSucceeded", "detail": _UNCHECKED})
+)
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -133,14 +137,21 @@ class Gate:
         A new job key that can prevent a start gets its check here. Every path to a start calls this method.
         """
         job = attempt.job
-        if not (CHECKS[attempt.cause].conditions and job.options.only_if_last_succeeded):
+        if not _has_conditions(attempt):
             return None
         if self._history.is_in_doubt(job.name):
-            return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "onlyIfLastSucceeded"}))
+            return _HOLD_UNKNOWN
         if (run := self.find_hold(job)) is None:
             return None
         evidence = MappingProxyType({"run": run.key.run_id, "outcome": run.outcome.value})
         return Decision(Verdict.SKIP, Reason.LAST_NOT_SUCCEEDED, evidence)
+
+    async def confirm_conditions(self, attempt: Attempt, key: RunKey) -> Decision | None:
+        """Act like ``check_conditions``, after a short wait for the rows that other nodes may have stored."""
+        if not _has_conditions(attempt):
+            return None
+        is_current = await self._history.wait_current(attempt.job, key)
+        return self.check_conditions(attempt) if is_current else _HOLD_UNKNOWN
 
     def check_again(self, attempt: Attempt, *, has_replaced: bool, ignores_stop: bool = False) -> Decision:
         """Repeat the checks right before the spawn, because much may have changed while the attempt waited.
@@ -221,6 +232,10 @@ class Gate:
             return self._cluster.elects and has_job_moved(job.name, self._cluster.view())
         except Exception:  # noqa: BLE001 - the view comes from a plugin; check_leadership logs its failure
             return False
+
+
+def _has_conditions(attempt: Attempt) -> bool:
+    return CHECKS[attempt.cause].conditions and attempt.job.options.only_if_last_succeeded
 
 
 def make_final(decision: Decision) -> Decision:

@@ -181,10 +181,11 @@ class Launcher:
     async def _execute(self, launch: _Launch) -> RunRecord:
         """Wait for the run's turn, execute the run, and return its record. Raise ``Denied`` if it may not start."""
         active = launch.active
+        if active.queued:
+            await self._wait_in_queue(active)
+        await self._check_store(launch)
         if launch.replaces:
             await self._replace(active)
-        elif active.ahead:
-            await self._wait_in_queue(active)
         await self._add_date(active)
         if self._slots.is_needed(active.job):
             await self._enter_slot(active)
@@ -282,6 +283,19 @@ class Launcher:
             for other in active.ahead:
                 await other.wait_finished()
         active.queued = False
+
+    async def _check_store(self, launch: _Launch) -> None:
+        """Raise ``Denied`` if the run needs the state store for its hold or its slot, and gets no answer."""
+        active = launch.active
+        # These two cannot wait until `_enter_slot` finds that out. One would end a run in vain, and one has a caller.
+        is_urgent = launch.replaces or active.key.trigger is Trigger.MANUAL
+        refusal: Decision | None = None
+        with active.cancellation.scope():
+            refusal = await self._gate.confirm_conditions(launch.attempt, active.key)
+            if refusal is None and is_urgent:
+                refusal = await self._slots.probe(active.job, active.key)
+        if refusal is not None:
+            raise Denied(refusal)
 
     async def _replace(self, active: ActiveRun) -> None:
         for other in active.ahead:

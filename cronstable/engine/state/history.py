@@ -15,9 +15,11 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH, RecentRuns
+from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
+from cronstable.engine.state.outages import compute_patience, needs_answer, wait_for_answer
 from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS, RowReader
 from cronstable.engine.state.rules.late_rows import reaches_back
 from cronstable.engine.state.rules.records import (
@@ -29,11 +31,11 @@ from cronstable.engine.state.rules.records import (
 )
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.job import Json
+from cronstable.model.job import Job, Json
 from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
 from cronstable.model.results import select_results
-from cronstable.model.runs import Outcome, RunRecord, Trigger, merge_rows
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.system.wakeup import EventWakeup
 
@@ -194,6 +196,30 @@ class RunHistory:
         """Return True if the store may have newer rows of the job, and ``fail-closed`` forbids a start without them."""
         return self._state.fail_closed and (self._state.error is not None or not self._is_known(job))
 
+    async def wait_current(self, job: Job, key: RunKey) -> bool:
+        """Wait briefly for the rows that decide the job's hold. Return False if the run must be missed without them.
+
+        A stop ends the wait. The run's last check then leaves it to the next daemon.
+        """
+        if not needs_answer(self._state, key):
+            return True
+        if is_every_node(job) and self.is_loaded(job.name):
+            return True  # Only this node's runs count, and it knows them.
+
+        async def is_over() -> bool:
+            return self._loaded.stopping or await self.update(job.name)
+
+        patience = compute_patience(job, key, self._clock.now().wall)
+        return await wait_for_answer(is_over, patience, self._state, self._clock)
+
+    async def update(self, job: str) -> bool:
+        """Read the job's last runs, unless they are up to date. Return False if the store does not answer."""
+        if self._state.is_open and not self._is_known(job):
+            await self._versions.wait_current()
+            self._forget_outdated()
+            await self._restore([job], 1)
+        return self._state.is_open and self._is_known(job)
+
     def is_loaded(self, job: str) -> bool:
         """Return True if the job's stored history has been read under its present names, or there is no store."""
         return not self._state.configured or (job in self._known and job not in self._outdated)
@@ -239,10 +265,7 @@ class RunHistory:
                 generation = opened
             await self._line_records.restore(opened)
             await self._versions.wait_current()
-            while self._outdated:
-                name = self._outdated.pop()
-                self._known.discard(name)
-                self._read_at.pop(name, None)
+            self._forget_outdated()
             jobs = self._loaded.jobs
             gated = [job.name for job in jobs.values() if job.options.only_if_last_succeeded]
             if not self._state.shared:  # In a shared store, other nodes add rows, so these are read in each round.
@@ -252,6 +275,12 @@ class RunHistory:
             unread = [name for name in jobs if name not in self._known]
             await self._restore(unread, READERS if self._state.shared else 1)
             await self._woken.wait(POLL_INTERVAL)
+
+    def _forget_outdated(self) -> None:
+        while self._outdated:
+            name = self._outdated.pop()
+            self._known.discard(name)
+            self._read_at.pop(name, None)
 
     def _follows_last_read(self, job: str, rows: Sequence[RunRecord]) -> bool:
         """Return True if ``rows`` reach back to the last read of the job, so that no row was missed."""

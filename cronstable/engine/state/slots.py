@@ -22,6 +22,7 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.state.client import FIRST_RETRY_DELAY, MAX_RETRY_DELAY, StateClient
 from cronstable.engine.state.locks import StoreLeases
+from cronstable.engine.state.outages import compute_patience, needs_answer, wait_for_answer
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.engine.state.rules.slots import (
     RENEWALS_PER_TTL,
@@ -64,7 +65,10 @@ from cronstable.system.shared_read import SharedRead
 
 DEFAULT_TTL: Final[Seconds] = 30.0
 _POLICIES: Final = frozenset({ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE})
-_STORE_UNAVAILABLE: Final = Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"what": "slot"}))
+_UNCHECKED: Final = "the state store did not answer, so the lock of `concurrencyScope: cluster` could not be checked"
+_STORE_UNAVAILABLE: Final = Decision(
+    Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"what": "slot", "detail": _UNCHECKED})
+)
 
 
 def is_shared(job: Job) -> bool:
@@ -131,6 +135,19 @@ class SlotManager(RunObserver):
         """Return True if runs of ``job`` need a slot."""
         return is_shared(job) and self._state.policy is not None
 
+    async def probe(self, job: Job, key: RunKey) -> Decision | None:
+        """Return the refusal of a run that cannot do without its slot, if the store does not answer."""
+        if not (self.is_needed(job) and needs_answer(self._state, key)):
+            return None
+        return None if await self._wait_for_store(job, key) else _STORE_UNAVAILABLE
+
+    async def _wait_for_store(self, job: Job, key: RunKey) -> bool:
+        async def observe() -> bool:
+            return await self._leases.observe(_get_lease_name(job.name)) is not None
+
+        patience = compute_patience(job, key, self._clock.now().wall)
+        return await wait_for_answer(observe, patience, self._state, self._clock)
+
     async def enter(self, job: Job, key: RunKey) -> Decision | None:
         """Acquire the slot for a run. Return the decision that refuses the run, or None to go on to its last check.
 
@@ -182,17 +199,23 @@ class SlotManager(RunObserver):
 
     async def _enter(self, job: Job, key: RunKey) -> Decision | None:
         async with self._get_lock(job.name):
-            entry = await self._find_durable_run(job, key) or await self._acquire(job, _choose_wait_policy(job, key))
+            entry = await self._try_to_enter(job, key)
+            must_wait = isinstance(entry, SlotUnknown) and needs_answer(self._state, key)
+            if must_wait and await self._wait_for_store(job, key):
+                entry = await self._try_to_enter(job, key)
             if isinstance(entry, Occupied):
                 return self._refuse(job, entry)
             if isinstance(entry, HolderUnknown):
                 self._log.warning("job %s: not started, because %s may still run it", job.name, entry.holder)
                 return _STORE_UNAVAILABLE
             if isinstance(entry, SlotUnknown):
-                return self._decide_without_store(job)
+                return self._decide_without_store(job, key)
             self._outage_logged = False
             self._job_by_run[key.run_id] = job.name
             return None
+
+    async def _try_to_enter(self, job: Job, key: RunKey) -> AcquireResult:
+        return await self._find_durable_run(job, key) or await self._acquire(job, _choose_wait_policy(job, key))
 
     def stop(self) -> None:
         """End all waits for a slot, so that the next daemon or leader gets their occurrences."""
@@ -300,8 +323,8 @@ class SlotManager(RunObserver):
         evidence = MappingProxyType({"holder": entry.holder})
         return Decision(Verdict.SKIP, Reason.SLOT_HELD, evidence)
 
-    def _decide_without_store(self, job: Job) -> Decision | None:
-        if self._state.fail_closed:
+    def _decide_without_store(self, job: Job, key: RunKey) -> Decision | None:
+        if self._state.fail_closed or needs_answer(self._state, key):
             return _STORE_UNAVAILABLE
         if not self._outage_logged:
             self._outage_logged = True

@@ -188,8 +188,8 @@ def test_a_run_that_is_cancelled_while_it_waits_for_a_slot_starts_nothing_and_le
 
 def test_a_cancelled_acquire_that_succeeded_releases_the_slot():
     async def scenario(fleet, a, b):
-        a.slow = 5.0
-        await a.start(2)
+        a.slow = 3.0
+        await a.start(4)
         assert not fleet.is_slot_free
         await a.do(CancelRun("job"))
         await anyio.sleep(20)

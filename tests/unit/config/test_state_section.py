@@ -27,7 +27,7 @@ def test_the_default_store_reads_its_keys_from_the_section_itself(load_files: An
     assert state.settings == ("disk", "/x", "auto")
     assert (state.max_runs_per_job, state.fail_closed, state.gc_grace) == (1000, False, 604_800.0)
     assert (state.max_ops_per_second, state.slot_ttl) == (0.0, 30.0)
-    assert state.section["onStoreUnavailable"] == "degrade"
+    assert "onStoreUnavailable" not in state.section, "a written `degrade` differs from the default"
 
 
 def test_a_store_with_a_schema_reads_its_own_section(load_files: Any) -> None:
