@@ -33,7 +33,6 @@ from cronstable.config.sections import SectionLoader, report_in_file
 from cronstable.config.typed_variables import TypedVariables
 from cronstable.config.validation import all_jobs, no_effect, peers, set_up
 from cronstable.config.validation.alerts import check_alerts
-from cronstable.config.validation.balanced_starts import check_balanced_starts
 from cronstable.config.validation.host_zone import check_host_zone
 from cronstable.config.validation.notify import check_min_nodes, read_min_duration, read_min_nodes
 from cronstable.config.validation.validate import Validation, Validator
@@ -253,7 +252,6 @@ class _Loader(Struct):
         no_effect.check_jobs(self.job_set, self._list_enabled_yaml_jobs(), self.top.names, self.plugins)
         if self.top.cluster is not None and self.top.cluster.elect_leader:
             set_up.check_elected_starts(self.job_set)
-            check_balanced_starts(self.job_set, self.top.sections.get("web", {}), self.top.state)
         if "notify" in documents:
             root = Layer(documents["notify"], ())
             jobs = self.job_set.by_name.values()

@@ -71,6 +71,11 @@ def _choice(description: str, values: Iterable[str]) -> _Schema:
     return {"type": "string", "enum": [str(value) for value in values], "default": None, "description": description}
 
 
+def _unset_choice(description: str, values: Iterable[str]) -> _Schema:
+    """Return the schema of a choice whose absence equals none of its values in all cases."""
+    return {"type": "string", "enum": list(values), "description": description}
+
+
 def _mapping(description: str, example: object, required: Iterable[str] = (), **keys: _Schema) -> _Schema:
     rules = {"required": list(required)} if required else {}
     return _define("object", description, example, properties=keys, additionalProperties=False, **rules)
@@ -350,7 +355,10 @@ _RUNS: Final = (
     JobKey(
         "concurrencyScope",
         InId.UNLESS_DEFAULT,
-        _choice("Apply `concurrencyPolicy` per node or across the cluster.", ["node", "cluster"]),
+        _unset_choice(
+            "`cluster` takes a lock for `concurrencyPolicy`. `node` allows a manual start beside another node's run.",
+            ["node", "cluster"],
+        ),
         default="node",
     ),
     JobKey(
@@ -437,8 +445,9 @@ _RUNS: Final = (
     JobKey(
         "onPaused",
         InId.NEVER,
-        _choice(
-            "With `repair`, the times that a pause skips are to repair after it. Needs `run-all`.", ["skip", "repair"]
+        _unset_choice(
+            "With `repair`, the times that a pause skips are to repair after it. Needs `run-all`, and is its default.",
+            ["skip", "repair"],
         ),
         default="skip",
         overridable=True,

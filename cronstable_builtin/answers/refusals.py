@@ -32,8 +32,8 @@ class Code(StrEnum):
     QUEUE_FULL = "queue-full"
     ALREADY_RUNNING = "already-running"
     SLOT_HELD = "slot-held"  # node
-    RUNNING_ELSEWHERE = "running-elsewhere"  # nodes, policy
-    MAY_BE_RUNNING = "may-be-running"  # node
+    RUNNING_ELSEWHERE = "running-elsewhere"  # nodes, run, policy, cause
+    MAY_BE_RUNNING = "may-be-running"  # node, nodes, run, cause
     NOT_RUNNING = "not-running"
     NOT_RUNNING_HERE = "not-running-here"  # node, note
 

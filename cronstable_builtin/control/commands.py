@@ -157,12 +157,14 @@ class CommandExecutor(RunObserver, CommandAdviser):
                 given.append((name, value))
         command = replace(command, params=options.mask_params(given))
         if command.idempotency_key is None and command.scheduled_at is None:
-            return await self._dispatch(command, by, secrets, self._ids.token(8), None)
+            return command.refusal or await self._dispatch(command, by, secrets, self._ids.token(8), None)
         start = partial(self._start_and_wait, command, by, secrets)
         return await self._idempotent.start(replace(command, params=options.mask_params(params)), start)
 
     async def _start_and_wait(self, command: StartRun, by: Actor, secrets: Params, run_id: str) -> CommandOutcome:
         """Start a run, and wait briefly until it is spawned or refused."""
+        if command.refusal is not None:
+            return command.refusal
         decided, refusals = anyio.Event(), list[Decision | None]()
 
         def note(refusal: Decision | None) -> None:
@@ -252,4 +254,5 @@ def _describe_refusal(refusal: Decision) -> Refused:
         text = f"{holder} runs the job, and its concurrencyScope is cluster"
         return Refused(text, code=Code.SLOT_HELD, values={"node": str(holder)})
     code = Code.WRONG_NODE if refusal.reason is Reason.STOPPING else Code.OTHER
-    return Refused(f"not started: {because(refusal.reason.value)}", code=code)
+    detail = refusal.evidence.get("detail") if refusal.reason is Reason.STORE_UNAVAILABLE else None
+    return Refused(f"not started: {detail or because(refusal.reason.value)}", code=code)

@@ -86,14 +86,15 @@ class FormerOwners(OverlapAdviser, ReplicaObserver):
         return is_exclusive and self._cluster.has_peers and not self._own.is_per_node(job.name)
 
     def _find(self, job: Job) -> OpenRun | None:
-        """Return a run of a stopping peer, or a scheduled run of a peer in contact.
+        """Return a run of a stopping peer, or of a peer in contact. ``concurrencyScope: node`` ignores a manual one.
 
         A dead node's run counts only if this node is going to adopt it.
         """
         running = self._replica.table.list_running(job.name)
+        accepts_overlaps = job.options.raw.get("concurrencyScope") == "node"
         for node, run in running:
-            is_scheduled = run.key.scheduled_at is not None
-            if self._replica.is_stopping(node) or (is_scheduled and node in self._feed.list_peers()):
+            counts = run.key.scheduled_at is not None or not accepts_overlaps
+            if self._replica.is_stopping(node) or (counts and node in self._feed.list_peers()):
                 return OpenRun(run.key, node, run.started_at)
         if not self._peer_runs.can_move(job):
             return None

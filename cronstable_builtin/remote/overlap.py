@@ -11,7 +11,7 @@ import click
 
 from cronstable.cli.terminal import convert_times, sanitize
 from cronstable_builtin.answers.actions import StartedJson
-from cronstable_builtin.remote.client import ErrorResponse
+from cronstable_builtin.remote.client import ErrorResponse, NodeError
 from cronstable_builtin.remote.refusals import word_refusal
 
 _QUERIES: Final[Mapping[Literal["overlaps", "repeats"], str]] = {"overlaps": "onOverlap", "repeats": "onRepeat"}
@@ -30,11 +30,12 @@ def start_with_consent(
 ) -> StartedJson:
     """Return the response to a start. ``post`` sends the request with the given query.
 
-    A user at a terminal is asked before an overlap or a repeat, unless ``yes`` is set. Anyone else gets a warning.
+    A user at a terminal is asked before an overlap or a repeat, unless ``yes`` is set. For anyone else, the node
+    decides: it warns of a repeat, and refuses an overlap unless the job accepts that.
     With ``once``, a repeat is always refused.
     """
     query = dict.fromkeys(_QUERIES.values(), "refuse") if not yes and can_ask() else {}
-    always = {}  # the refusals that the user cannot lift
+    always = {"onOverlap": "warn"} if yes else {}  # what the user is not asked about
     if once:
         query.pop("onRepeat", None)
         always["onRepeat"] = "refuse"
@@ -44,14 +45,16 @@ def start_with_consent(
             response = post(query | always)
         except ErrorResponse as error:
             causes = (name for field, name in _QUERIES.items() if error.document.get(field))
-            liftable = [name for name in causes if name in query]
+            liftable = [name for name in causes if query.get(name) == "refuse"]
+            if not liftable and error.document.get("overlaps"):
+                raise NodeError(f"{error.message}; to start it anyway, use --yes") from None
             if not liftable:
                 raise
-            answered.append(error.refusal.text)
+            answered.append(str(error.refusal.values.get("cause", error.refusal.text)))
             refusal = word_refusal(error.refusal.text, error.document, zone=zone)
             if not click.confirm(f"{refusal}. Start another run?", err=True):
                 raise Declined("not started") from None
-            del query[liftable[0]]
+            query[liftable[0]] = "warn"
             continue
         warning = str(response.get("warning") or "")
         for text in answered:

@@ -51,7 +51,7 @@ _Answer = TypeVar("_Answer", bound=Answer)
 @click.option("--force", is_flag=True, help="Start even into a full pool or beside a retry, and accept any T.")
 @click.option("--repair", is_flag=True, help="Refuse a T that has succeeded, wait, and rerun the blocked children.")
 @click.option("--wait", is_flag=True, help="Wait for the run to finish and print its outcome.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask before the start.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask, and start even beside a run on another node.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the run's record.")
 def run_command(
     job: str,
@@ -67,8 +67,8 @@ def run_command(
 ) -> int:
     """Start JOB now on the given node, even if that node is not the leader.
 
-    The job's concurrencyPolicy applies on that node. If another node runs the job, a terminal asks first, and a script
-    gets a warning. A start into a full pool is refused. If the job has a pending retry, the run takes its place.
+    If another node runs a job whose concurrencyPolicy is not Allow, a terminal asks first, and a script needs --yes.
+    A start into a full pool is refused. If the job has a pending retry, the run takes its place.
 
     A new run does not repair a failed occurrence, or start its children. So a terminal offers `cronstable rerun`
     instead, and a script gets a warning.

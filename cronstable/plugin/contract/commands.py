@@ -43,6 +43,8 @@ class StartRun:
     has succeeded or is in progress, in place of a warning.
 
     With ``outlasts_stop``, a start that is queued behind a run still takes its turn while the daemon is stopping.
+
+    With a ``refusal``, nothing starts. It is the answer, unless the command repeats one that has started a run.
     """
 
     job: str
@@ -52,6 +54,7 @@ class StartRun:
     force: bool = field(default=False, repr=False)
     once: bool = field(default=False, repr=False)
     outlasts_stop: bool = field(default=False, repr=False)
+    refusal: Refused | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

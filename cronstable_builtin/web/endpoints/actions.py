@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import nullcontext
+from dataclasses import replace
 from typing import Final
 
 import anyio
@@ -97,8 +98,13 @@ class ActionEndpoints:
         name = request.match_info["name"]
         job = self._context.host.snapshot().jobs.get(name)
         command = await parse_start(request, self._context.settings.scheduled_at_header, job)
-        warning = await check_overlap(self._context.host, request)
-        if command.idempotency_key is not None or command.scheduled_at is not None:
+        warning, refusal = await check_overlap(self._context.host, request)
+        is_keyed = command.idempotency_key is not None or command.scheduled_at is not None
+        if refusal is not None and not is_keyed:
+            raise make_error(refusal)
+        if is_keyed:
+            # The run on the other node may be that of an earlier delivery, which only the key can show.
+            command = replace(command, refusal=refusal)
             done = await self._context.run_command(request, command)
             started = StartedJson(started=name, run_id=str(done.detail), duplicate=done.duplicate)
             if done.idempotency_scope is not None:
@@ -140,7 +146,8 @@ class ActionEndpoints:
                         text = f"{holder} runs the job, and its concurrencyScope is cluster"
                         return Refused(text, code=Code.SLOT_HELD, values={"node": str(holder)})
                     code = Code.WRONG_NODE if decision.reason is Reason.STOPPING else Code.OTHER
-                    return Refused(f"not started: {because(decision.reason.value)}", code=code)
+                    detail = decision.evidence.get("detail") if decision.reason is Reason.STORE_UNAVAILABLE else None
+                    return Refused(f"not started: {detail or because(decision.reason.value)}", code=code)
         return None
 
     @post(

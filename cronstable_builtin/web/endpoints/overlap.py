@@ -6,43 +6,51 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Topology
+from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Refused, Topology
 from cronstable_builtin.answers.actions import StartWarningJson
-from cronstable_builtin.answers.refusals import Code, CodedJson
+from cronstable_builtin.answers.refusals import Code, Values
 from cronstable_builtin.web.endpoints.start_request import wants_refusal
-from cronstable_builtin.web.server.responses import ApiError
 from cronstable_builtin.web.server.routes import Query
 
 ON_OVERLAP: Final = Query(
     "onOverlap",
-    "What to do if another node runs a job whose concurrencyPolicy holds per node",
-    {"type": "string", "enum": ["warn", "refuse"], "default": "warn"},
+    "What to do if another node runs a job that must not overlap. The default is refuse, or warn if the job has "
+    "concurrencyScope: node",
+    {"type": "string", "enum": ["warn", "refuse"]},
 )
 
 
-async def check_overlap(host: Host, request: web.Request) -> StartWarningJson:
-    """Return the fields that warn of an overlap, if there is one. With ``?onOverlap=refuse``, fail with 409 instead."""
-    refuses = wants_refusal(request, ON_OVERLAP)
+async def check_overlap(host: Host, request: web.Request) -> tuple[StartWarningJson, Refused | None]:
+    """Return the fields that warn of an overlap, if there is one, and the refusal unless ``onOverlap`` is ``warn``."""
     snapshot = host.snapshot()
     job = snapshot.jobs.get(request.match_info["name"])
+    accepts_overlaps = job is not None and job.options.raw.get("concurrencyScope") == "node"
+    refuses = wants_refusal(request, ON_OVERLAP, "warn" if accepts_overlaps else "refuse")
     runs = snapshot.cluster_runs
     if job is None or runs is None or not _may_overlap(snapshot, job):
-        return {}
+        return {}, None
     await runs.refresh()
     found = runs.get_job(job)
-    if nodes := sorted({node for node, _ in found.running} - {snapshot.node_name}):
-        policy = job.options.concurrency_policy.value
-        warning = f"the job is already running on {', '.join(nodes)}, and its concurrencyPolicy {policy} holds per node"
-        coded: CodedJson = {"code": Code.RUNNING_ELSEWHERE, "values": {"nodes": nodes, "policy": policy}}
+    if others := [(node, run) for node, run in found.running if node != snapshot.node_name]:
+        nodes = sorted({node for node, _ in others})
+        _, oldest = others[0]
+        run_id, policy = oldest.key.run_id, job.options.concurrency_policy.value
+        cause = (
+            f"the job is already running on {', '.join(nodes)} (run {run_id}), and its concurrencyPolicy is {policy}"
+        )
+        code = Code.RUNNING_ELSEWHERE
+        values: Values = {"policy": policy, "run": run_id}
     elif found.lost is not None and job.runner is not None and not found.running:
-        nodes = [found.lost[0]]
-        warning = f"the job may still be running, because {nodes[0]} was lost during a run that no node follows yet"
-        coded = {"code": Code.MAY_BE_RUNNING, "values": {"node": nodes[0]}}
+        node, lost = found.lost
+        nodes, run_id = [node], lost.key.run_id
+        cause = f"the job may still be running, because {node} was lost during run {run_id}, which no node follows yet"
+        code = Code.MAY_BE_RUNNING
+        values = {"node": node, "run": run_id}
     else:
-        return {}
-    if refuses:
-        raise ApiError(409, warning, {**coded, "overlaps": [*nodes]})
-    return {"warning": warning, "overlaps": [*nodes]}
+        return {}, None
+    text = f"{cause}; to start it anyway, add ?onOverlap=warn"
+    refusal = Refused(text, code=code, values={**values, "nodes": nodes, "cause": cause})
+    return {"warning": cause, "overlaps": nodes}, refusal if refuses else None
 
 
 def _may_overlap(snapshot: HostSnapshot, job: Job) -> bool:

@@ -50,9 +50,9 @@ async def parse_start(request: web.Request, time_header: str | None, job: Job | 
     )
 
 
-def wants_refusal(request: web.Request, query: Query) -> bool:
+def wants_refusal(request: web.Request, query: Query, default: str = "warn") -> bool:
     """Return True if a query parameter asks for a refusal in place of a warning, or fail with 400."""
-    wish = request.query.get(query.name, "warn")
+    wish = request.query.get(query.name, default)
     if wish not in ("warn", "refuse"):
         fail(400, f"{query.name} must be warn or refuse, not {wish[:80]!r}")
     return wish == "refuse"

@@ -211,6 +211,8 @@ def make_error(refused: Refused) -> ApiError:
         fields["admission"] = refused.admission
     if refused.repeats:
         fields["repeats"] = True
+    if refused.code in (Code.RUNNING_ELSEWHERE, Code.MAY_BE_RUNNING) and isinstance(refused.values["nodes"], list):
+        fields["overlaps"] = refused.values["nodes"]
     return ApiError(status, refused.reason, fields)
 
 

@@ -64,7 +64,7 @@ export class JobActions {
     ]) {
       if (!error?.body[field]) continue;
       const isForce = key === "force";
-      const refusal = (isForce && error.body.values?.cause) || error.message; // The question replaces the advice.
+      const refusal = error.body.values?.cause || error.message; // The question replaces the advice.
       if (isForce && !this.#model.rights.mayControl) return showToast(`${name}: ${refusal}`, "error");
       if (!(await askAnyway(question, isForce ? refusal : `not started yet: ${refusal}`))) return;
       query.set(key, value);

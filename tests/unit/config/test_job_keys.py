@@ -80,7 +80,7 @@ def write_other_value(name, schema):
     if name in OTHER_VALUES:
         value = OTHER_VALUES[name]
     elif "enum" in schema:
-        value = [word for word in schema["enum"] if word != schema["default"]][-1]
+        value = [word for word in schema["enum"] if word != JOB_KEYS[name].default][-1]
     else:
         value = not schema["default"] if schema["type"] == "boolean" else schema["examples"][0]
     for step in reversed(name.split(".")):

@@ -179,7 +179,7 @@ class FakeHost:
         await (anyio.sleep_forever() if self.stuck else anyio.lowlevel.checkpoint())
         for event in self.then.get(type(command).__name__, ()):
             asyncio.get_running_loop().call_soon(self.bus.emit, event)
-        answer = self.answers.get(type(command).__name__)
+        answer = getattr(command, "refusal", None) or self.answers.get(type(command).__name__)
         if answer is not None:
             return answer
         name = getattr(command, "job", None)

@@ -27,7 +27,7 @@ from cronstable_builtin.remote.run import run_command
 
 pytestmark = pytest.mark.anyio
 
-WARNING = "the job is already running on node-b, and its concurrencyPolicy Forbid holds per node"
+WARNING = " is already running on node-b (run r), and its concurrencyPolicy is Forbid"
 
 
 class OtherNode:
@@ -66,13 +66,21 @@ def invoke(host, port):
 
 
 @pytest.mark.parametrize(
-    ("is_terminal", "arguments", "answer", "starts"),
-    [(False, [], None, 1), (True, ["--yes"], None, 1), (True, [], "y\n", 1), (True, [], "\n", 0)],
+    ("is_terminal", "arguments", "answer", "raw", "starts"),
+    [
+        (False, [], None, {}, 0),
+        (False, ["--force"], None, {}, 0),
+        (False, ["--yes"], None, {}, 1),
+        (False, [], None, {"concurrencyScope": "node"}, 1),
+        (True, ["--yes"], None, {}, 1),
+        (True, [], "y\n", {}, 1),
+        (True, [], "\n", {}, 0),
+    ],
 )
-async def test_a_terminal_asks_before_an_overlap_and_a_script_is_warned(
-    host, serve, make_job, invoke, monkeypatch, is_terminal, arguments, answer, starts
+async def test_a_terminal_asks_before_an_overlap_and_a_script_is_refused(
+    host, serve, make_job, invoke, monkeypatch, is_terminal, arguments, answer, raw, starts
 ):
-    host.add(make_job("a", concurrency_policy=ConcurrencyPolicy.FORBID))
+    host.add(make_job("a", concurrency_policy=ConcurrencyPolicy.FORBID, raw=raw))
     monkeypatch.setattr(overlap, "can_ask", lambda: is_terminal)
     async with serve():
         result = await invoke(run_command, "a", *arguments, answer=answer)
@@ -96,7 +104,7 @@ async def test_a_start_names_the_node_of_an_overlap_that_nothing_prevents(host, 
     host.add(make_job("a", **{"concurrency_policy": ConcurrencyPolicy.FORBID, **options}))
     host.set(state=StateStatus("memory", StoreInfo("memory", Topology.SHARED, ""), None))
     async with serve() as call:
-        answer = await call("POST", "/jobs/a/start?onOverlap=refuse", headers={"Idempotency-Key": "k"})
+        answer = await call("POST", "/jobs/a/start", headers={"Idempotency-Key": "k"})
         assert (answer.status, answer.json.get("overlaps")) == ((409, ["node-b"]) if warns else (200, None))
         assert (await call("POST", "/jobs/a/start?onOverlap=maybe")).status == 400
 
