@@ -30,7 +30,7 @@ _SUFFIX: Final = ".owner"
 
 
 class Owner(Struct, frozen=True):
-    """A configuration: its real path, the names of its jobs, and a hash of the variables that the jobs use."""
+    """A configuration: its path, the names of its jobs, and a hash of the variables that the jobs use."""
 
     path: str = ""
     jobs: frozenset[str] = frozenset()
@@ -39,10 +39,11 @@ class Owner(Struct, frozen=True):
     @classmethod
     def of(cls, config: Config | None, path: str, environ: Mapping[str, str]) -> Owner:
         """Describe the configuration at ``path``. It is None if it has errors."""
-        real_path = ascii(os.path.realpath(path))  # JSON cannot hold every file name.
+        # Links stay unresolved, because each deployment may point them at a new folder.
+        path = ascii(os.path.abspath(path))  # JSON cannot hold every file name.
         if config is None:
-            return cls(real_path)
-        return cls(real_path, frozenset(ascii(job.name) for job in config.jobs), hash_variables(config, environ))
+            return cls(path)
+        return cls(path, frozenset(ascii(job.name) for job in config.jobs), hash_variables(config, environ))
 
     def resembles(self, other: Owner) -> bool:
         """Return True if both have the same path, and share most of their jobs."""

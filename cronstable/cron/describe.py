@@ -9,7 +9,7 @@ from cronstable.cron.phrases import describe_columns, join_words
 
 _REBOOT_WORDS: Final = {
     "start": "once when the daemon starts",
-    "boot": "once per boot of the machine",
+    "boot": "once per boot of the machine or container",
     "job set": "once in the cluster for each job set",
 }
 

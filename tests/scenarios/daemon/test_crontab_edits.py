@@ -156,7 +156,7 @@ async def test_a_reboot_line_that_has_moved_does_not_run_again_and_a_new_one_run
     ("keys", "job", "runs", "words"),
     [
         ({}, {}, 2, "once when the daemon starts"),
-        ({"state": "local"}, {}, 1, "once per boot of the machine"),
+        ({"state": "local"}, {}, 1, "once per boot of the machine or container"),
         ({"state": "local"}, {"atEachStart": True}, 2, "once when the daemon starts"),
         ({"election": "claims"}, {}, 1, "once in the cluster for each job set"),
         (
