@@ -299,7 +299,7 @@ def _guess_user(options: JobOptions) -> str | int | None:
 def _read_fails_when(section: Mapping[str, Any], overridden: frozenset[str]) -> FailsWhen:
     flags = {name: bool(section[key]) for key, name in FAILS_WHEN_FIELDS.items() if key in section}
     texts = None if "jobs[].failsWhen.outputContains" in overridden else section.get("outputContains")
-    return FailsWhen(**flags, output_contains=tuple(texts or ()))
+    return FailsWhen(**flags, output_contains=tuple(texts or ()), retries_stderr=flags.get("produces_stderr", False))
 
 
 def _check_after_failures(options: JobOptions) -> Iterator[Problem]:

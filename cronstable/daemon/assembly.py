@@ -89,7 +89,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.downtime_detector.wake,
             parts.log_gap_detector.wake,
             parts.claims_driver.load,
-            parts.retry_manager.drop_changed_jobs,
+            parts.retry_manager.follow_reload,
             parts.admission_controller.load,
             parts.metrics_collector.load,
             parts.report_sender.load,

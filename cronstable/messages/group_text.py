@@ -27,6 +27,7 @@ from cronstable.model.account import is_dropped
 from cronstable.model.decision import STUCK
 from cronstable.model.error_line import find_error_line
 from cronstable.model.output import explain_missing_output, split_lines
+from cronstable.model.policies import WROTE_TO_STDERR
 from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
 from cronstable.model.repairs import RepairEntry
 from cronstable.model.rows import is_edit_row
@@ -318,6 +319,8 @@ def _format_brief_entry(entry: _Entry, detail: _Detail) -> str:
     reason = entry.cause.reason
     if key := name_key_to_change(entry.reports[0].record):
         reason += f" (`failsWhen.{key}`)"
+    if entry.reports[0].record.fail_reason == WROTE_TO_STDERR:
+        reason += "; the work may be done"
     if entry.error and is_plain_exit(entry.reports[0].record.fail_reason):
         reason = ""  # The error says more than the exit code.
     return "  " + ": ".join(part for part in (label, reason, entry.error) if part)

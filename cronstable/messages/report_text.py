@@ -9,6 +9,7 @@ from datetime import UTC, datetime, tzinfo
 from typing import Final, TypeAlias
 
 from cronstable.model.account import Series, is_dropped, judge_row
+from cronstable.model.account.series import MAY_BE_DONE
 from cronstable.model.cluster_runs import UNENDED
 from cronstable.model.decision import STUCK, UNSTORED, because
 from cronstable.model.error_line import find_error_line
@@ -16,7 +17,7 @@ from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job
 from cronstable.model.job_state import explain_release
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines, truncate_output
-from cronstable.model.policies import ClusterPolicy
+from cronstable.model.policies import WROTE_TO_STDERR, ClusterPolicy
 from cronstable.model.printable import cut_middle, format_count, format_moment, format_names, strip_controls
 from cronstable.model.repairs import Repair, RepairEntry, advise_alone, format_run_again
 from cronstable.model.rows import is_edit_row
@@ -251,6 +252,8 @@ def list_keys_to_change(reports: Sequence[Report]) -> Iterator[_Line]:
     key = name_key_to_change(reports[0].record)
     if key is None:
         return
+    if reports[0].record.fail_reason == WROTE_TO_STDERR:
+        yield "result", MAY_BE_DONE
     if piped := [each.job for each in reports if _hides_exit_codes(each.job)]:
         remedy = "begin the command with `set -o pipefail;`"
         if not all(job.options.shell.endswith("bash") for job in piped):

@@ -155,6 +155,23 @@ class CrontabLines:
         """Return True if a name stood for another line at a wall time."""
         return self.find_job(name, self.find_key(name, at)) != name
 
+    def is_same_or_edited(self, name: str, key: str | None) -> bool:
+        """Return True if the line that had this name and key still has the name, maybe with another command.
+
+        A new command counts as an edit if the schedule is the same, and no other line has had that command.
+        """
+        present = self.keys.get(name)
+        if not key or present is None:
+            return True
+        command, schedule = present.split(".")[:2]
+        if key.startswith(f"{command}.{schedule}."):
+            return True
+        if (owner := self.find_job(name, key)) is not None:
+            return owner == name
+        others = (keys for other, keys in self.history.items() if other != name)
+        has_moved_here = any(each.startswith(f"{command}.") for keys in others for _, each in keys)
+        return schedule in key.split(".")[1:2] and not has_moved_here
+
     def list_former_names(self, job: str) -> Sequence[str]:
         """Return the other names under which records of a job may be stored."""
         if self._former_names is None:

@@ -109,6 +109,8 @@ def _define_options(options: JobOptions) -> Definition:
         for key, name in FAILS_WHEN_FIELDS.items()
         if getattr(options.fails_when, name) != getattr(_DEFAULTS.fails_when, name)
     }
+    if options.fails_when.retries_stderr:
+        fails["producesStderr"] = True  # It is the default, but only the written key allows a retry.
     if texts := options.fails_when.output_contains:
         fails["outputContains"] = list(texts)
     if fails:

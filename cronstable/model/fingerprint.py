@@ -49,7 +49,7 @@ _UNLESS_DEFAULT = tuple(key for key in JOB_KEYS.values() if key.in_id is InId.UN
 def hash_job(job: Job, env_names: EnvNames | None = None) -> str:
     """Return the SHA-256 of a job's definition in hex. Stored records use it to detect that the job has changed.
 
-    It leaves out the settings of admission rules, so that a pending retry survives a new limit of its pool.
+    It leaves out the settings of admission rules, such as the limit of a pool.
     """
     return _hash_document(job, _dump_options(job.options, _list_env_names(job, env_names), {}))
 
@@ -137,11 +137,11 @@ def _dump_options(options: JobOptions, env: list[str], rule_keys: Mapping[str, J
         if value != key.default:
             document[key.name] = value
     if options.is_stdout_implied:
-        # Nodes agree on their jobs while a log store is added to one after the other, and stored retries stay valid.
+        # Nodes agree on their jobs while a log store is added to one after the other.
         document["captureStdout"] = False
     fails: dict[str, Json] = {key: getattr(options.fails_when, name) for key, name in FAILS_WHEN_FIELDS.items()}
     if options.from_crontab:
-        # Version 2.0 hashed crontab jobs with True. They keep their ID, stored retries and @reboot markers.
+        # Version 2.0 hashed crontab jobs with True. They keep their ID and their @reboot markers.
         fails["producesStderr"] = True
     if texts := options.fails_when.output_contains:  # A job without texts keeps the ID that it had in 2.9.
         fails["outputContains"] = list(texts)

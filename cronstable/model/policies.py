@@ -17,6 +17,8 @@ RETRY_DEFAULTS: Final[Mapping[str, int]] = MappingProxyType(
 """The values of the keys that ``onFailure.retry`` leaves out."""
 MIN_DEFERRAL: Seconds = 1.0
 """The shortest wait before a deferred attempt is checked again."""
+WROTE_TO_STDERR: Final = "failsWhen=producesStderr and stderr is not empty"
+"""The ``fail_reason`` of a run that has failed for nothing else. Rows store it, so it is a code that never changes."""
 
 
 class ClusterPolicy(StrEnum):
@@ -54,13 +56,17 @@ class OnLeaseLost(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class FailsWhen:
-    """The conditions under which a finished run counts as a failure. ``output_contains`` has plain texts."""
+    """The conditions under which a finished run counts as a failure. ``output_contains`` has plain texts.
+
+    ``retries_stderr``: the configuration says ``producesStderr: true``, so a failure for that alone is retried.
+    """
 
     produces_stdout: bool = False
     produces_stderr: bool = True
     nonzero_return: bool = True
     always: bool = False
     output_contains: tuple[str, ...] = ()
+    retries_stderr: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +74,9 @@ class RetryPolicy:
     """The settings of ``onFailure.retry``. ``maximum`` is the number of retries, -1 if unlimited.
 
     ``jitter`` is the largest fraction by which a delay is shortened. It spreads out jobs that failed together.
+    ``except_reasons`` are the values of ``fail_reason`` that get no retry.
+    ``round_start`` is the first attempt of the only round that the policy is for. After an edit of ``maximum``, an
+    attempt's number does not tell its round.
     """
 
     maximum: int = 0
@@ -76,10 +85,13 @@ class RetryPolicy:
     multiplier: float = 2.0
     jitter: float = 0.0
     except_exit_codes: tuple[int, ...] = ()
+    except_reasons: tuple[str, ...] = (WROTE_TO_STDERR,)
+    round_start: int | None = None
 
-    def follows(self, attempt: int, exit_code: object) -> bool:
-        """Return True if a retry follows when ``attempt`` fails with this exit code."""
-        return self.allows(attempt + 1) and exit_code not in self.except_exit_codes
+    def follows(self, attempt: int, exit_code: object, fail_reason: str | None) -> bool:
+        """Return True if a retry follows when ``attempt`` fails with this exit code and for this reason."""
+        is_excepted = exit_code in self.except_exit_codes or fail_reason in self.except_reasons
+        return self.allows(attempt + 1) and not is_excepted
 
     def allows(self, attempt: int) -> bool:
         """Return True if ``attempt`` is within the retry limit. The first retry is attempt 1."""
@@ -90,14 +102,20 @@ class RetryPolicy:
 
         The last number of a round is left for the rerun of an interrupted run. So a number identifies its round.
         """
+        if self.round_start is not None:
+            return attempt - self.round_start
         return attempt % (self.maximum + 2) if self.maximum > 0 else attempt
+
+    def find_round_start(self, attempt: int) -> int:
+        """Return the number of the first attempt in the round of ``attempt``."""
+        return attempt - self.count_retries(attempt)
 
     def begin_round(self, last: int) -> int:
         """Return the number of an operator's rerun that follows the attempt ``last``."""
         if self.maximum <= 0:
             return last + 1
-        round_start = last - self.count_retries(last)
-        return round_start + self.maximum + 2  # A round has a first attempt, the retries and one spare number.
+        length = self.maximum + 2  # A round has a first attempt, the retries and one spare number.
+        return self.find_round_start(last) + length
 
     def is_repeated(self, attempt: int) -> bool:
         """Return True if ``attempt`` is known to belong to an operator's rerun."""
@@ -121,8 +139,8 @@ class RetryPolicy:
 NO_RETRIES: Final = RetryPolicy()
 
 
-def read_retry_policy(keys: Mapping[str, Any]) -> RetryPolicy:
-    """Read the retry policy from a job's keys. The default is no retries."""
+def read_retry_policy(keys: Mapping[str, Any], *, retries_stderr: bool = False) -> RetryPolicy:
+    """Read the retry policy from a job's keys. The default is no retries. See ``FailsWhen.retries_stderr``."""
     hook = keys.get("onFailure")
     retry = hook.get("retry") if isinstance(hook, dict) else None
     if not isinstance(retry, dict):
@@ -136,6 +154,7 @@ def read_retry_policy(keys: Mapping[str, Any]) -> RetryPolicy:
         float(numbers["backoffMultiplier"]),
         float(numbers.get("jitter", NO_RETRIES.jitter)),
         tuple(numbers.get("exceptExitCodes", ())),
+        () if retries_stderr else NO_RETRIES.except_reasons,
     )
 
 

@@ -20,7 +20,7 @@ from cronstable.engine.state.rules.versions import WORK_KEYS
 from cronstable.model.definition import Definition, define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import Job, Json
-from cronstable.model.job_keys import JOB_KEYS, InId
+from cronstable.model.policies import read_retry_policy
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.audit import AuditJson
 from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson, JobJson
@@ -180,7 +180,7 @@ def _compare_own(running: DefinitionsJson, config: Config, patterns: tuple[str, 
 
 def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator[str]:
     """Yield the pending retries that the edit would end, and the histories that it would hide or give to other work."""
-    without_retry = {*difference.list_changed(_ends_retry), *difference.removed}
+    edited = {job.name: job for job, _ in difference.changed}
     successors = difference.successors
     for old, new in successors.reused.items():
         effect = f"{old} keeps its past and any active run, which {new} can overlap"
@@ -189,7 +189,7 @@ def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator
     for entry in entries:
         name = entry.get("name")
         retry = entry.get("retry")
-        if isinstance(retry, dict) and name in without_retry:
+        if isinstance(retry, dict) and (name in difference.removed or _ends_retry(edited.get(name), retry["attempt"])):
             yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"
         if name in successors.ended and entry.get("last_run"):
             yield f"{name}: the edit hides its history from all commands but `audit`"
@@ -260,14 +260,12 @@ def _is_reported(job: Job) -> bool:
     return any(hook.get("report") for hook in hooks)
 
 
-def _ends_retry(job: Job, change: KeyChange) -> bool:
-    """Return True if the key is part of the job's digest, which a pending retry must match."""
-    if change.hidden:
+def _ends_retry(edited: Job | None, number: int) -> bool:
+    """Return True if an edited job is disabled, or has a limit below the ``number`` of its pending retry."""
+    if edited is None:
         return False
-    if change.path[0] == job.runner:
-        return True
-    key = JOB_KEYS.get(change.path[0])
-    return key is not None and key.in_id is not InId.NEVER
+    limit = read_retry_policy(edited.options.raw).attempts
+    return not edited.options.enabled or (limit is not None and limit < number)
 
 
 def _select_changed(

@@ -8,8 +8,9 @@ from typing import Final
 
 from cronstable.cli.terminal import format_duration, sanitize
 from cronstable.model.account import TOO_OLD
-from cronstable.model.account.series import RULED_OUT
+from cronstable.model.account.series import RULED_OUT, STDERR_ADVICE
 from cronstable.model.decision import Reason
+from cronstable.model.policies import WROTE_TO_STDERR
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State, name_json_row
 from cronstable_builtin.answers.audit import CommandJson
@@ -142,7 +143,8 @@ def _explain(facts: JobFacts, verdict: Verdict) -> str:
     if row is None or row["outcome"] == "skipped":
         return explain_skip(*verdict.skip)
     error = fetch_error_line(facts.node, facts.job, row["run_id"]) if verdict.state == State.FAILED else ""
-    return explain_run(row, error)
+    text = explain_run(row, error)
+    return f"{text}; {STDERR_ADVICE}" if row.get("fail_reason") == WROTE_TO_STDERR else text
 
 
 def _format_details(facts: JobFacts, verdict: Verdict) -> Iterator[str]:

@@ -65,7 +65,7 @@ def test_the_commands_on_a_follower_show_the_pending_retry(billing, capsys, tmp_
         assert re.search(f"retry 1 of 2 in .* on {leader}", capsys.readouterr().out)
     config = yaml.safe_load(follower.config.read_text())
     jobs = {job["name"]: job for job in config["jobs"]}
-    for edit, warnings in (({"description": "Harmless."}, 1), ({"command": "true"}, 2)):
+    for edit, warnings in (({"command": "true"}, 1), ({"enabled": False}, 2)):
         edited = jobs | {"retried-invoice": jobs["retried-invoice"] | edit}
         kept = [job for name, job in edited.items() if name != "plain-receipt"]
         (tmp_path / "new.yaml").write_text(yaml.safe_dump(config | {"jobs": kept}))

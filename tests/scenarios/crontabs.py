@@ -1,5 +1,7 @@
 """Daemons that load a crontab, which a test edits."""
 
+import json
+
 from msgspec import structs
 
 from cronstable.api import Outcome
@@ -14,6 +16,8 @@ COPY, PURGE, OTHER = (f"* * * * * echo {word}" for word in ("copy", "purge", "ot
 class Crontabs(Fleet):
     """Each node loads ``lines``, or its own version in ``by_node``. The command ``echo purge`` fails."""
 
+    shared = None  # the `sharedDefaults` of a file beside the crontab
+
     def __init__(self, lines, **keys):
         super().__init__(**keys)
         self.lines, self.by_node, self.commands, self.ran = lines, {}, {}, []
@@ -21,6 +25,10 @@ class Crontabs(Fleet):
     def load(self, hostname):
         result, path = super().load(hostname), self.directory / "crontab"
         path.write_text("\n".join(self.by_node.get(hostname, self.lines)))
+        if self.shared is not None:
+            (folder := self.directory / "cron.d").mkdir(exist_ok=True)
+            (folder / "shared.yaml").write_text(json.dumps({"sharedDefaults": self.shared}))
+            path = path.replace(folder / "crontab").parent
         jobs = load(str(path), plugins=self.plugins, environ={}, hostname=hostname, now=self.at).config.jobs
         self.commands[hostname] = {job.name: job.command.removeprefix("echo ") for job in jobs}
         result.config = structs.replace(result.config, jobs=jobs, job_set_id=compute_job_set_id(jobs))

@@ -180,6 +180,7 @@ def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts) -
         inherited=parts.inherited_retries,
         retry_ends=parts.retry_ends,
         retry_log=saved.retry_log,
+        job_checks=sequences.job_checks,
         gate=parts.gate,
         scopes=parts.job_scopes,
         log=parts.log,

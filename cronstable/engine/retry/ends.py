@@ -36,7 +36,7 @@ END_MESSAGES: Final[Mapping[SettleReason, str]] = MappingProxyType(
         SettleReason.OWNER_MOVED: OWNER_MOVED,
         SettleReason.SUPERSEDED_BY_RUN: "a newer run has started",
         SettleReason.JOB_REMOVED: "the job was removed or renamed",
-        SettleReason.CONFIG_CHANGED: "the job was changed",
+        SettleReason.CONFIG_CHANGED: "the job was changed, and cannot repeat that run",
         SettleReason.DISABLED: "the job was disabled",
         SettleReason.STARTING_DEADLINE: "it is later than startingDeadlineSeconds allows",
         SettleReason.REBOOTED: "the machine was rebooted",

@@ -1,4 +1,4 @@
-"""Tells the retries whether a job is still this node's to run, and whether a reload has changed it."""
+"""Tells the retries whether a job is still this node's to run, and whether an edit ends its retry."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.retry.rules.edits import find_line_key, takes_params
+from cronstable.engine.retry.rules.records import PlannedAttempt
 from cronstable.engine.retry.rules.sequence import EndReason, GateAnswer
 from cronstable.engine.scope import JobScopes
 from cronstable.model.decision import Reason, Verdict
-from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
 from cronstable.model.policies import ClusterPolicy
+from cronstable.model.runs import Params
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -28,15 +30,25 @@ class JobChecks:
         """Return the job as the gate has it now. It must not have been removed."""
         return self._gate.jobs[job.name]
 
-    def detect_change(self, job: Job) -> EndReason | None:
-        """Return how the configured job differs from ``job``, or None if it is the same."""
+    def find_end(self, job: Job, params: Params) -> EndReason | None:
+        """Return why the configured job cannot repeat a run of ``job`` with these parameters, or None."""
         loaded = self._gate.jobs.get(job.name)
         if loaded is None:
             return EndReason.JOB_REMOVED
         if not loaded.options.enabled:
             return EndReason.DISABLED
-        is_same = loaded is job or hash_job(loaded) == hash_job(job)
-        return None if is_same else EndReason.CONFIG_CHANGED
+        if loaded is job or self._is_same_work(loaded, params, find_line_key(job)):
+            return None
+        return EndReason.CONFIG_CHANGED
+
+    def can_repeat(self, job: Job, planned: PlannedAttempt) -> bool:
+        """Return True if the configured ``job`` can repeat the run that a stored attempt follows."""
+        # Version 2.10 stores no line key.
+        line_key = planned.line_key or self._loaded.names.lines.find_key(job.name, planned.armed_at)
+        return self._is_same_work(job, planned.params, line_key)
+
+    def _is_same_work(self, job: Job, params: Params, line_key: str | None) -> bool:
+        return takes_params(job.options, params) and self._loaded.names.lines.is_same_or_edited(job.name, line_key)
 
     def is_owner(self, job: Job) -> bool:
         """Return True if the election lets this node run the job."""

@@ -14,6 +14,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.rules.decisions import CLOCK_TOLERANCE, ends_sequence, has_newer_occurrence
+from cronstable.engine.retry.rules.edits import find_policy, read_policy
 from cronstable.engine.retry.rules.records import Pending
 from cronstable.engine.retry.rules.sequence import (
     Admitted,
@@ -37,7 +38,6 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason
 from cronstable.model.job import Job
 from cronstable.model.job_state import may_settle
-from cronstable.model.policies import read_retry_policy
 from cronstable.model.results import is_rerun, stands_for
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RowKind, RunKey, RunRecord, Trigger
 
@@ -109,7 +109,7 @@ class RetryManager(RunObserver):
 
         A manual run joins the existing one if it stands for the same work.
         """
-        policy = read_retry_policy(job.options.raw)
+        policy = read_policy(job)
         sequence = self._sequences.get(job.name)
         if sequence is None:
             if not policy.allows(1) or self._advisers.retries.has_retry(key.run_id):
@@ -211,11 +211,11 @@ class RetryManager(RunObserver):
             self._sequences.apply(name, Succeeded(key))
         elif record.outcome is not Outcome.FAILURE or self._is_outdated(key):
             self._sequences.apply(name, RunDropped(key))
-        elif (change := self._job_checks.detect_change(job)) is not None:
-            self._end_without_report(name, change)
+        elif (reason := self.follow_edit(name)) is not None:
+            self._end_without_report(name, reason)
         else:
             self._sequences.fail(name, record)
-            return self._is_waiting(name) and self._keep_or_pass_on(job)
+            return self._is_waiting(name) and self._keep_or_pass_on(self._sequences.get_job(name))
         return False
 
     def _settles_sequence(self, run: RunRecord) -> bool:
@@ -316,7 +316,7 @@ class RetryManager(RunObserver):
         first = planned.make_first_key(name)
         is_in_doubt = record.claimed_from is None or not self._job_checks.is_owner(job)
         self._saved.adopt(job, record, is_stored=is_stored, is_in_doubt=is_in_doubt)
-        self._sequences.resume(job, failed, Resumed(first, read_retry_policy(job.options.raw), planned.attempt, delay))
+        self._sequences.resume(job, failed, Resumed(first, find_policy(job, planned), planned.attempt, delay))
         if job.options.has_masked_param(first.params):
             self._sequence_ending.end(name, EndReason.SECRETS_GONE)
         elif self._loaded.stopping:
@@ -326,19 +326,32 @@ class RetryManager(RunObserver):
 
     # -- the daemon's phases ------------------------------------------------------------------------------------------
 
-    def drop_changed_jobs(self) -> None:
-        """Give up the retries of jobs that a reload removed, disabled or changed.
+    def follow_reload(self) -> None:
+        """Give each sequence the new definition of its job, or end it if that definition allows no retry.
 
         A removal may be taken back before any run has failed, so ``plan`` decides in that case.
         """
         for job in self._sequences.list_jobs():
-            change = self._job_checks.detect_change(job)
-            if change is None:
+            reason = self.follow_edit(job.name)
+            if reason is None:
                 continue
             if self._is_repaired(job.name):
                 self._sequence_ending.end(job.name, EndReason.WORK_DONE)
-            elif self._sequences.get_failure(job.name) is not None or change is not EndReason.JOB_REMOVED:
-                self._sequence_ending.end(job.name, change)
+            elif self._sequences.get_failure(job.name) is not None or reason is not EndReason.JOB_REMOVED:
+                self._sequence_ending.end(job.name, reason)
+
+    def follow_edit(self, name: str) -> EndReason | None:
+        """Give the job's sequence the loaded definition. Return why the caller must end the sequence, or None."""
+        job = self._sequences.get_job(name)
+        first = self.get_first_run(name)
+        assert first is not None
+        if (reason := self._job_checks.find_end(job, first.params)) is not None:
+            return reason
+        sequence = self._sequences.redefine(self._job_checks.get_loaded(job))
+        is_between_runs = sequence.waiting is not None or not sequence.members
+        if is_between_runs and not sequence.policy.allows(sequence.next_attempt):
+            return EndReason.EXHAUSTED
+        return None
 
     def _is_repaired(self, name: str) -> bool:
         """Return True if another node has done the failed work, maybe under a name that this node has just loaded."""

@@ -14,6 +14,7 @@ from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.reservations import Reservations
+from cronstable.engine.retry.rules.edits import read_policy
 from cronstable.engine.retry.rules.records import SettleReason
 from cronstable.engine.retry.rules.sequence import (
     Abandon,
@@ -21,6 +22,7 @@ from cronstable.engine.retry.rules.sequence import (
     Admitted,
     Arm,
     Defer,
+    Edited,
     Failed,
     GiveUp,
     Nothing,
@@ -117,11 +119,17 @@ class RetrySequences:
         self._failures[job.name] = failed
         self.apply(job.name, event)
 
+    def redefine(self, job: Job) -> RetrySequence:
+        """Let the job's sequence go on with this definition, and return the sequence."""
+        self._jobs[job.name] = job
+        self.apply(job.name, Edited(read_policy(job)))
+        return self._sequences[job.name]
+
     def fail(self, name: str, record: RunRecord) -> None:
         """Plan the attempt that follows the failed run ``record``, or end the sequence if none is left."""
         self._failures[name] = fit_into_queue(record, self._failures.values())
         exit_code = find_own_exit_code(record.exit_code, record.fail_reason)
-        self.apply(name, Failed(record.key, record.retry_after or 0.0, exit_code))
+        self.apply(name, Failed(record.key, record.retry_after or 0.0, exit_code, record.fail_reason))
 
     def forget_failure(self, name: str) -> None:
         """Forget the last failed run, so that the end of the sequence does not report it."""
@@ -132,22 +140,24 @@ class RetrySequences:
         before = self._sequences.get(name)
         failed = self._failures.get(name)
         sequence, action = step(before, event, self._clock.now().boot)
-        if not isinstance(action, Relaunch) and self._reservations.cancel(name):
+        keeps_place = isinstance(action, Relaunch) or isinstance(event, Edited)
+        if not keeps_place and self._reservations.cancel(name):
             self.wake()
         if sequence is not None:
-            self._keep(name, sequence)
+            self._keep(name, sequence, event)
         elif before is not None:
             self._remove(name, event)
         self._update_pending(name, sequence)
         self._log_action(name, before, action, failed)
         return action
 
-    def _keep(self, name: str, sequence: RetrySequence) -> None:
+    def _keep(self, name: str, sequence: RetrySequence, event: RetryEvent) -> None:
         self._sequences[name] = sequence
-        if sequence.waiting is not None:
+        # An edit leaves the saved attempt alone. Saving it again would revoke a launch that is under way.
+        if sequence.waiting is not None and not isinstance(event, Edited):
             job = self._jobs[name]
             failed = self._failures[name]
-            self._saved.save(job, sequence.first, sequence.waiting, failed, is_owner=self._job_checks.is_owner(job))
+            self._saved.save(job, sequence, failed, is_owner=self._job_checks.is_owner(job))
 
     def _remove(self, name: str, event: RetryEvent) -> None:
         if (why := _STORED_REASONS.get(type(event))) is not None:
@@ -167,11 +177,10 @@ class RetrySequences:
             shown = self._pending.get(name)
             number = sequence.policy.count_retries(wait.attempt)
             at = now.wall + (wait.due - now.boot)
-            if shown is not None and shown.attempt == number and abs(shown.at - at) < 1e-3:
+            maximum = sequence.policy.attempts
+            if shown is not None and (shown.attempt, shown.maximum) == (number, maximum) and abs(shown.at - at) < 1e-3:
                 return
-            self._pending[name] = PendingRetry(
-                number, sequence.policy.attempts, at, wait.delay, sequence.first.nominal_time
-            )
+            self._pending[name] = PendingRetry(number, maximum, at, wait.delay, sequence.first.nominal_time)
         self._pending_view = None
         self.wake()
         self._observers.notify(RunObserver.on_retry_changed, name)

@@ -79,11 +79,10 @@ class RetryTimer:
 
     def _start_attempt(self, name: str, sequence: RetrySequence) -> None:
         """Start a due attempt, defer it, or end its sequence."""
-        job = self._sequences.get_job(name)
-        if (change := self._job_checks.detect_change(job)) is not None:
-            self._sequence_ending.end(name, change)
+        if (reason := self._retries.follow_edit(name)) is not None:
+            self._sequence_ending.end(name, reason)
             return
-        job = self._job_checks.get_loaded(job)
+        job = self._sequences.get_job(name)
         answer = self._job_checks.check_gate(job)
         if answer is GateAnswer.MOVED:
             self._sequence_ending.end(name, EndReason.OWNER_MOVED)

@@ -10,9 +10,13 @@ from typing import Final
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import NEW_CLUSTER, Reason, because
+from cronstable.model.policies import WROTE_TO_STDERR
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord
 from cronstable.model.state_words import State, name_record
 
+MAY_BE_DONE: Final = "the work may be done, so check that before a rerun"
+STDERR_ADVICE: Final = f"{MAY_BE_DONE}; `failsWhen: {{producesStderr: false}}` allows such output"
+"""For a run that has failed only because it wrote to stderr."""
 DISMISSED: Final = Reason.DISMISSED.value
 """The reason in the row with which an operator gives occurrences up."""
 NO_RECORD: Final = "no-record"
@@ -149,6 +153,8 @@ def _name_blocker(why: str, root: Series) -> str:
 def _explain_run(row: RunRecord) -> str:
     if row.outcome is Outcome.SUCCESS:
         return f"confirmed by {row.key.started_by}: {row.skip_detail}" if row.confirmed else _TEXTS[Outcome.SUCCESS]
+    if row.fail_reason == WROTE_TO_STDERR:
+        return f"failed: {row.fail_text}; {STDERR_ADVICE}"
     if row.outcome is Outcome.FAILURE:
         is_for_output = (row.fail_reason or "").startswith("failsWhen=produces")
         hint = ", which `failsWhen` counts as a failure" if is_for_output else ""

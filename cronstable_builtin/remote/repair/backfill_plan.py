@@ -93,7 +93,10 @@ class Planner:
         definitions = to_rows(node.get(DefinitionsJson, build_job_path(job, "/definition")).get("jobs"))
         keys = to_object(definitions[0].get("keys") if definitions else None)
         defaults = tuple((str(each.get("name")), str(each.get("default"))) for each in to_rows(entry.get("params")))
-        tracker = RunTracker(read_param_options(entry).mask_params(params), defaults, read_retry_policy(keys))
+        fails_when = keys.get("failsWhen")
+        retries_stderr = isinstance(fails_when, dict) and fails_when.get("producesStderr") is True
+        policy = read_retry_policy(keys, retries_stderr=retries_stderr)
+        tracker = RunTracker(read_param_options(entry).mask_params(params), defaults, policy)
         tracker.values = params
         tracker.add(entry, rows, self._now)
         return PastRuns(job, entry, keys, rows, kept, tracker)

@@ -153,8 +153,8 @@ class RunTracker:
         run = self._latest.get(at)
         if run is None or run.row.get("outcome") != "failure":
             return False
-        exit_code = find_own_exit_code(run.row.get("exit_code"), run.row.get("fail_reason"))
-        if not self._policy.follows(run.attempt, exit_code):
+        reason = run.row.get("fail_reason")
+        if not self._policy.follows(run.attempt, find_own_exit_code(run.row.get("exit_code"), reason), reason):
             return False
         if self.is_paused or self._scheduled_start > run.finished_at:
             return False

@@ -258,7 +258,8 @@ async def test_a_failure_is_shown_with_its_error():
         await fleet.wait_until(20)
         said = (await type_in(node, "audit")).text
         assert "invoice  2027-01-15T08:00:00Z  failed: exit 3 (no ledger)\n    cronstable rerun invoice " in said
-        assert "failed: wrote to stderr, which `failsWhen` counts as a failure (no ledger)" in said
+        assert "failed: wrote to stderr; the work may be done, so check that before a rerun; " in said
+        assert "`failsWhen: {producesStderr: false}` allows such output (no ledger)" in said
 
 
 @virtual

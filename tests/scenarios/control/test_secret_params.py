@@ -20,6 +20,7 @@ JOB = {
     "schedule": "@manual",
     "environment": [{"key": "DB_PASSWORD", "value": "known-0815"}],
     "params": {"OTP": {"secret": True, "default": "usual-1234"}},
+    "failsWhen": {"producesStderr": True},
     "archiveOutput": True,
     "redactArchivedSecrets": False,
     "onFailure": {"retry": RETRY, "report": RAW},

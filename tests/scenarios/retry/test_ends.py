@@ -252,7 +252,7 @@ async def test_an_attempt_whose_daemon_dies_just_before_the_start_is_reported(se
 
 @pytest.mark.rotate("setup", "names")
 @pytest.mark.slow
-@pytest.mark.parametrize("edit", [{"command": "other"}, {"enabled": False}, {"retries": 0}])
+@pytest.mark.parametrize("edit", [{"enabled": False}, {"retries": 0}])
 @pytest.mark.parametrize(("setup", "names"), [(ALONE, "a"), (FENCED, "ab"), (FENCED, "b"), (LOG_AND_LOCAL, "ab")])
 @virtual
 async def test_an_edit_by_restart_reports_the_failure_once(edit, setup, names):

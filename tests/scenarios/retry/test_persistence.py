@@ -78,9 +78,9 @@ async def test_a_store_that_does_not_answer_at_the_start_is_asked_again(fails):
     assert [start.attempt for start in world.starts] == [0, 1]
 
 
-@pytest.mark.parametrize(("jobs", "reason"), [([job(command="other")], "config-changed"), ([], "job-removed")])
+@pytest.mark.parametrize(("jobs", "reason"), [([job(retries=0)], "exhausted"), ([], "job-removed")])
 @virtual
-async def test_a_retry_of_a_job_that_changed_or_is_gone_is_settled_at_the_start(jobs, reason):
+async def test_a_retry_of_a_job_that_has_none_left_or_is_gone_is_settled_at_the_start(jobs, reason):
     async with World(**ALONE).running() as world:
         (node,) = await world.start_until(20)
         node.kill()

@@ -244,10 +244,10 @@ async def test_a_pause_defers():
 
 
 @pytest.mark.parametrize(
-    "edit", [[], [job(enabled=False)], [job(command="exit 4")]], ids=["removed", "disabled", "changed"]
+    "edit", [[], [job(enabled=False)], [job(retries=0)]], ids=["removed", "disabled", "no-retries"]
 )
 @virtual
-async def test_removing_or_changing_a_job_ends_its_retry_sequence(edit):
+async def test_removing_a_job_or_its_retries_ends_its_retry_sequence(edit):
     async with (world := World()).until(100) as node:
         await world.wait_until(0.5)
         await world.reload(*edit)

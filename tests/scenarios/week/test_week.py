@@ -37,7 +37,7 @@ a hook that a mute holds       | kept     kept    kept   kept      kept    kept
 monitor.untilRepaired          | kept     kept    kept   kept      kept    kept
 the metric of the last success | kept     lost    kept   kept      lost    kept
 that a cron line was told      | kept     -       kept   kept      told    kept
-a waiting retry                | kept     kept    kept   told      told    kept
+a waiting retry                | kept     kept    kept   kept      told    kept
 a waiting child                | kept     kept    kept   kept      kept    kept
 a pool's maxWaitSeconds        | -        kept    kept   kept      lost    -
 a pause                        | kept     kept    kept   kept      kept    kept

@@ -39,17 +39,19 @@ _NO_FAILURE: Final = frozenset({SettleReason.LAUNCHED, SettleReason.SUCCEEDED, S
 class JobFacts(Struct, frozen=True):
     """This node's knowledge of the job that a retry record belongs to.
 
-    ``digest``: None if the job does not exist. ``deadline``: its ``startingDeadlineSeconds``.
+    ``policy``: for the record's round of retries. ``deadline``: the job's ``startingDeadlineSeconds``.
+    ``can_repeat``: False if the job does other work after an edit, so that it cannot repeat the failed run.
     ``runs``: its latest history rows. ``current``: the first run of the sequence that it has on this node.
     """
 
-    digest: str | None
+    exists: bool
     enabled: bool
     reboot: bool
     policy: RetryPolicy
     deadline: Seconds | None = None
     runs: Sequence[RunRecord] = ()
     current: RunKey | None = None
+    can_repeat: bool = True
 
 
 class Leave(Struct, frozen=True):
@@ -125,7 +127,7 @@ def plan_retry(failed: RunRecord, digest: str, policy: RetryPolicy, node: str) -
     ended = round_to_microseconds(failed.finished_at)
     if failed.outcome is not Outcome.FAILURE or key.scheduled_at is None:
         return None
-    if not policy.follows(key.attempt, find_own_exit_code(failed.exit_code, failed.fail_reason)):
+    if not policy.follows(key.attempt, find_own_exit_code(failed.exit_code, failed.fail_reason), failed.fail_reason):
         return None
     due = ended + policy.compute_delay(key.attempt + 1, key.run_id)
     summary = FailedRun.from_record(failed, node)
@@ -137,6 +139,8 @@ def plan_retry(failed: RunRecord, digest: str, policy: RetryPolicy, node: str) -
         not_before=round_to_microseconds(due),
         armed_at=ended,
         failed=summary,
+        round_start=policy.find_round_start(key.attempt),
+        line_key=failed.line_key,
     )
     return Handoff(planned, summary.node, "", ended)
 
@@ -205,11 +209,11 @@ def _must_wait(planned: PlannedAttempt, facts: JobFacts) -> bool:
 
 def _find_obsolete_reason(planned: PlannedAttempt, facts: JobFacts, now: float) -> SettleReason | None:
     """Return why the job's configuration rules the attempt out, or None."""
-    if facts.digest is None:
+    if not facts.exists:
         return SettleReason.JOB_REMOVED
     if not facts.enabled:
         return SettleReason.DISABLED
-    if facts.digest != planned.job_digest:
+    if not facts.can_repeat:
         return SettleReason.CONFIG_CHANGED
     if not facts.policy.allows(planned.attempt):
         return SettleReason.EXHAUSTED

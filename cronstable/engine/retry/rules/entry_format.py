@@ -31,6 +31,9 @@ class _RetryEntry(Struct, array_like=True):
     failed: FailedRun | None
     params: Params = ()
     started_by: str | None = None
+    round_start: int = 0
+    line_key: str | None = None
+    is_pinned: bool = False
 
 
 def make_entry_key(record: OpenRecord) -> str:
@@ -44,7 +47,7 @@ def decode_entry(entry: Mapping[str, Json]) -> tuple[str, Handoff] | None:
     if found is None or found.attempt < 1:
         return None
     times = found.not_before, found.armed_at, found.requested_for
-    rest = found.failed, found.params, found.started_by
+    rest = found.failed, found.params, found.started_by, found.round_start, found.line_key, found.is_pinned
     planned = PlannedAttempt(found.attempt, found.first_run_id, found.scheduled_at, found.job_digest, *times, *rest)
     return found.job, Handoff(planned, found.node, "", found.armed_at, found.revoked_tokens)
 
@@ -56,6 +59,9 @@ def encode_entry(name: str, record: OpenRecord) -> dict[str, Json]:
     value: list[Json] = [name, get_writer(record), [*record.revoked_tokens[-4:]], planned.attempt, planned.first_run_id]
     value += [planned.scheduled_at, planned.job_digest, planned.not_before, planned.armed_at, planned.requested_for]
     value.append(None if planned.failed is None else planned.failed.encode())
-    if planned.params or planned.started_by is not None:
+    for_edits: list[Json] = [planned.round_start, planned.line_key, planned.is_pinned]
+    if planned.params or planned.started_by is not None or any(for_edits):
         value += [[[*pair] for pair in planned.params], planned.started_by]
+    if any(for_edits):
+        value += for_edits
     return {"v": value}

@@ -84,7 +84,8 @@ class PlannedAttempt(Struct, frozen=True, rename="camel"):
     ``scheduled_at``: None for a manual or @reboot run. ``job_digest``: the job definition that failed.
     ``not_before``: when the attempt is due. ``armed_at``: when the previous one failed; a later run supersedes it.
     ``failed``: None in the records of version 2.1 and older.
-    ``params``: version 2.1 ignores them. It cannot load their job, so ``job_digest`` keeps it from making the attempt.
+    ``round_start``: the number of the rerun that the attempt retries, or 0. ``line_key``: that of a crontab's job.
+    ``is_pinned``: it was planned for one node, which launches it without the lock.
     """
 
     attempt: Annotated[int, Meta(ge=1)]
@@ -97,6 +98,9 @@ class PlannedAttempt(Struct, frozen=True, rename="camel"):
     failed: FailedRun | None = None
     params: Params = ()
     started_by: str | None = None
+    round_start: int = 0
+    line_key: str | None = None
+    is_pinned: bool = False
 
     def make_first_key(self, job: str) -> RunKey:
         """Return the key of the sequence's first run."""
@@ -179,6 +183,9 @@ def encode(record: RetryRecord) -> dict[str, Json]:
             "jobDigest": planned.job_digest,
             "notBefore": _format_time(planned.not_before),
             "failed": None if planned.failed is None else planned.failed.encode(),
+            "roundStart": planned.round_start or None,
+            "lineKey": planned.line_key,
+            "isPinned": planned.is_pinned or None,
         }
         if isinstance(record, Pending):
             data |= {"host": record.host, **common, "claimedFrom": record.claimed_from, "bootId": record.boot_id}

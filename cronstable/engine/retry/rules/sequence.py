@@ -78,13 +78,14 @@ class EndReason(Enum):
     SUPERSEDED = auto()
     """A newer run or a resumed retry begins another sequence."""
     EXHAUSTED = auto()
-    """An earlier leader has claimed the last attempt."""
+    """An earlier leader has claimed the last attempt, or an edit has lowered the limit."""
     NO_KNOWN_FAILURE = auto()
     """An adopted retry was refused, and this daemon does not know the failure before it."""
     CANCELLED = auto()
     JOB_REMOVED = auto()
     DISABLED = auto()
     CONFIG_CHANGED = auto()
+    """The edited job refuses the run's parameters, or its name has passed to another line of a crontab."""
 
 
 class GateAnswer(Enum):
@@ -110,6 +111,7 @@ class Failed(Struct, frozen=True):
     key: RunKey
     retry_after: Seconds = 0.0
     exit_code: int | None = None
+    reason: str | None = None
 
 
 class Succeeded(Struct, frozen=True):
@@ -152,6 +154,12 @@ class Resumed(Struct, frozen=True):
     delay: Seconds
 
 
+class Edited(Struct, frozen=True):
+    """Event: the job has this ``policy`` now. A waiting attempt keeps its number and its time."""
+
+    policy: RetryPolicy
+
+
 class AlreadyClaimed(Struct, frozen=True):
     """Event: an approved attempt cannot start, because an earlier leader already claimed its number."""
 
@@ -171,6 +179,7 @@ RetryEvent: TypeAlias = (
     | Hastened
     | RetryRefused
     | Resumed
+    | Edited
     | AlreadyClaimed
     | SequenceEnded
 )
@@ -231,9 +240,11 @@ def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple
             return _refuse(sequence, key, answer, now)
         case Resumed():
             return (_resume(event, now) if sequence is None else sequence), Nothing()
+        case Edited(policy):
+            return _edit(sequence, policy), Nothing()
         case AlreadyClaimed():
             if sequence is not None and sequence.waiting is None and not sequence.members:
-                return _arm_next(sequence, now, at_least=0.0, exit_code=None)
+                return _arm_next(sequence, now, Failed(sequence.first))
             return sequence, Nothing()
         case SequenceEnded():
             return None, Nothing()
@@ -263,16 +274,17 @@ def _fail(sequence: RetrySequence | None, event: Failed, now: float) -> tuple[Re
     if sequence is None or key.run_id not in sequence.members:
         return sequence, GiveUp()
     left = replace(sequence, members=sequence.members - {key.run_id})
-    return (left, Nothing()) if left.waiting is not None else _arm_next(left, now, event.retry_after, event.exit_code)
+    if event.reason in left.policy.except_reasons:
+        return None, GiveUp()  # A manual run may have done the work too, so a waiting attempt ends with it.
+    return (left, Nothing()) if left.waiting is not None else _arm_next(left, now, event)
 
 
-def _arm_next(
-    sequence: RetrySequence, now: float, at_least: Seconds, exit_code: int | None
-) -> tuple[RetrySequence | None, Action]:
+def _arm_next(sequence: RetrySequence, now: float, failed: Failed) -> tuple[RetrySequence | None, Action]:
     attempt = sequence.attempt + 1
-    if not sequence.policy.follows(sequence.attempt, exit_code):
+    if not sequence.policy.follows(sequence.attempt, failed.exit_code, failed.reason):
         return None, GiveUp()
-    delay = max(sequence.policy.compute_delay(attempt, sequence.first.run_id), min(at_least, sequence.policy.longest))
+    at_least = min(failed.retry_after, sequence.policy.longest)
+    delay = max(sequence.policy.compute_delay(attempt, sequence.first.run_id), at_least)
     wait = RetryWait(attempt, now + delay, delay)
     return replace(sequence, waiting=wait, deferrals=0), Arm(wait)
 
@@ -280,6 +292,13 @@ def _arm_next(
 def _resume(event: Resumed, now: float) -> RetrySequence:
     wait = RetryWait(event.attempt, now + event.delay, event.policy.compute_delay(event.attempt, event.first.run_id))
     return RetrySequence(event.policy, event.first, event.attempt - 1, waiting=wait)
+
+
+def _edit(sequence: RetrySequence | None, policy: RetryPolicy) -> RetrySequence | None:
+    if sequence is None:
+        return None
+    round_start = sequence.policy.find_round_start(sequence.attempt)
+    return replace(sequence, policy=dataclasses.replace(policy, round_start=round_start))
 
 
 def _hasten(sequence: RetrySequence | None, by: str, now: float) -> RetrySequence | None:

@@ -121,7 +121,9 @@ class RetryLaunching:
         self, retry: SavedRetry, record: Settled
     ) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:
         fail_closed = self._retry_log.state.fail_closed
-        if not self._retry_log.can_move(retry.job.name):
+        # After an edit to `EveryNode`, a leader that lacks the edit can still take the attempt over.
+        could_move = self._retry_log.supports_takeover and not retry.planned.is_pinned
+        if not (could_move or self._retry_log.can_move(retry.job.name)):
             return launch_without_lock(record, fail_closed=fail_closed)
         # A store that has lost the "pending" record ends the attempt only if another node may have had it.
         is_stored = retry.is_stored and retry.is_in_doubt

@@ -12,15 +12,16 @@ from msgspec.structs import replace
 
 from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.record_log import RetryLog
+from cronstable.engine.retry.rules.edits import find_line_key, is_pinned
 from cronstable.engine.retry.rules.entry_format import make_entry_key
 from cronstable.engine.retry.rules.records import FailedRun, Pending, PlannedAttempt, Settled, round_to_microseconds
-from cronstable.engine.retry.rules.sequence import RetryWait
+from cronstable.engine.retry.rules.sequence import RetrySequence
 from cronstable.engine.retry.saved.states import PendingWrite, RetryState, SavedRetry
 from cronstable.engine.scope import JobScopes
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
-from cronstable.model.runs import RunKey, RunRecord
+from cronstable.model.runs import RunRecord
 from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.system.bounded_dict import BoundedDict
 
@@ -94,14 +95,14 @@ class SavedRetries:
 
     # -- saving -------------------------------------------------------------------------------------------------------
 
-    def save(self, job: Job, first: RunKey, wait: RetryWait, failed: RunRecord, *, is_owner: bool) -> None:
-        """Hold and save the attempt ``wait`` of the sequence that began with ``first``, unless it is saved already."""
+    def save(self, job: Job, sequence: RetrySequence, failed: RunRecord, *, is_owner: bool) -> None:
+        """Hold and save the sequence's waiting attempt, unless it is saved already."""
         held = self._held.get(job.name)
-        if held is None or held.planned.identity != (first.run_id, wait.attempt):
-            retry = SavedRetry(job, self._make_pending(self._plan(job, first, wait, failed)))
+        if held is None or held.planned.identity != (sequence.first.run_id, sequence.next_attempt):
+            retry = SavedRetry(job, self._make_pending(self._plan(job, sequence, failed)))
         elif held.state is RetryState.LAUNCHED:
             # The attempt has not started after all. The new record revokes its launch.
-            planned = replace(self._plan(job, first, wait, failed), armed_at=held.planned.armed_at)
+            planned = replace(self._plan(job, sequence, failed), armed_at=held.planned.armed_at)
             pending = replace(
                 self._make_pending(planned), revoked_tokens=held.list_revoked_tokens(), logged_in=held.pending.logged_in
             )
@@ -117,7 +118,9 @@ class SavedRetries:
         write = PendingWrite.CONFIRMED if is_stored else PendingWrite.UNSENT
         self._hold(SavedRetry(job, pending, write=write, is_adopted=True, is_in_doubt=is_in_doubt))
 
-    def _plan(self, job: Job, first: RunKey, wait: RetryWait, failed: RunRecord) -> PlannedAttempt:
+    def _plan(self, job: Job, sequence: RetrySequence, failed: RunRecord) -> PlannedAttempt:
+        first, wait = sequence.first, sequence.waiting
+        assert wait is not None
         now = self._clock.now()
         return PlannedAttempt(
             attempt=wait.attempt,
@@ -130,6 +133,9 @@ class SavedRetries:
             failed=FailedRun.from_record(failed, self._retry_log.node),
             params=first.params,
             started_by=first.started_by,
+            round_start=sequence.policy.find_round_start(wait.attempt),
+            line_key=find_line_key(job),
+            is_pinned=is_pinned(job),
         )
 
     def _make_pending(self, planned: PlannedAttempt) -> Pending:

@@ -10,9 +10,11 @@ from attrs import define
 
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.retry.ends import END_MESSAGES, NODE_GONE, NOT_LEFT, NOT_STARTED, OWNER_MOVED, RetryEnds
+from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.rules.decisions import JobFacts, TakeOver, find_failed_run, is_failure
+from cronstable.engine.retry.rules.edits import find_policy
 from cronstable.engine.retry.rules.ownership import ChangeResult, take_over
 from cronstable.engine.retry.rules.records import Handoff, OpenRecord, Pending, PlannedAttempt, SettleReason
 from cronstable.engine.retry.saved.closing import RetryClosing
@@ -21,9 +23,8 @@ from cronstable.engine.retry.scan.agenda import POLL_INTERVAL, RETRY_DELAY
 from cronstable.engine.retry.scan.inherited import InheritedRetries
 from cronstable.engine.scope import JobScopes, OtherRetry
 from cronstable.model.clock import Seconds
-from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
-from cronstable.model.policies import NO_RETRIES, read_retry_policy
+from cronstable.model.policies import NO_RETRIES
 from cronstable.model.runs import RunRecord
 
 
@@ -40,6 +41,7 @@ class FoundRetries:
     _inherited: InheritedRetries
     _retry_ends: RetryEnds
     _retry_log: RetryLog
+    _job_checks: JobChecks
     _gate: Gate
     _scopes: JobScopes
     _log: logging.Logger
@@ -59,20 +61,21 @@ class FoundRetries:
         has_sequence = first is not None and first.run_id == planned.first_run_id
         return has_sequence or self._saved.get_closing_record(planned) is not None
 
-    def collect_facts(self, name: str, runs: Sequence[RunRecord]) -> JobFacts:
+    def collect_facts(self, name: str, planned: PlannedAttempt, runs: Sequence[RunRecord]) -> JobFacts:
         """Return what the decisions of ``rules/decisions.py`` need to know of the job."""
         if (job := self.get_job(name)) is None:
-            return JobFacts(None, enabled=False, reboot=False, policy=NO_RETRIES)
+            return JobFacts(exists=False, enabled=False, reboot=False, policy=NO_RETRIES)
         if self._scopes.get_retry_rule(job) is OtherRetry.LEAVE:
             runs = [run for run in runs if run.node in (None, self._retry_log.node)]
         return JobFacts(
-            hash_job(job),
+            exists=True,
             enabled=job.options.enabled,
             reboot=job.schedule.reboot and not job.schedule.timed,
-            policy=read_retry_policy(job.options.raw),
+            policy=find_policy(job, planned),
             deadline=job.options.starting_deadline,
             runs=runs,
             current=self._retries.get_first_run(name),
+            can_repeat=self._job_checks.can_repeat(job, planned),
         )
 
     def get_unconfirmed_takeover(self, name: str) -> Pending | None:

@@ -13,6 +13,7 @@ from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.retry.rules.decisions import plan_retry
+from cronstable.engine.retry.rules.edits import read_policy
 from cronstable.engine.retry.rules.entry_format import PREFIX, decode_entry, encode_entry, make_entry_key
 from cronstable.engine.retry.rules.records import Handoff
 from cronstable.engine.retry.saved.saving import SavedRetries
@@ -21,7 +22,6 @@ from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.rules.result_entries import REPORT, unpack
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job, Json
-from cronstable.model.policies import read_retry_policy
 from cronstable.model.runs import RunRecord
 
 
@@ -70,7 +70,7 @@ class InheritedRetries(RunObserver):
         A run with an unknown outcome gets none, because it may have succeeded.
         That daemon may have planned the retry too. The scan then drops this offer, or finds it to be the same retry.
         """
-        offer = plan_retry(record, hash_job(job), read_retry_policy(job.options.raw), self._loaded.node)
+        offer = plan_retry(record, hash_job(job), read_policy(job), self._loaded.node)
         if offer is not None and self._scopes.can_move_retry(job):
             key = make_entry_key(offer)
             self._outbox_store.put_in_log(key, encode_entry(job.name, offer))

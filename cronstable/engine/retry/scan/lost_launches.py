@@ -117,7 +117,7 @@ class LostLaunches:
         """Return True if the attempt is active here, or if the history does not rule out its run."""
         keys = (run.key for run in self._active.list_runs(name))
         is_active = any(key.scheduled_at == planned.scheduled_at and key.attempt >= planned.attempt for key in keys)
-        return is_active or not has_no_row(planned, self._found.collect_facts(name, runs).runs)
+        return is_active or not has_no_row(planned, self._found.collect_facts(name, planned, runs).runs)
 
     def _postpone(self, name: str, launch: _Launch) -> Seconds:
         """Keep a launch while a store cannot tell what became of it. Its grace begins again after that."""

@@ -102,7 +102,7 @@ class OtherNames:
         now = self._retry_log.read_time()
         if anyio.current_time() < self._lists_read_by or (runs := await self._history.read_latest(name)) is None:
             return RETRY_DELAY
-        action = decide_in_scan(record, self._found.collect_facts(name, runs), grace=None, now=now)
+        action = decide_in_scan(record, self._found.collect_facts(name, planned, runs), grace=None, now=now)
         reason = action.reason if isinstance(action, Settle) else SettleReason.OWNER_MOVED
         grace_left = _compute_grace_left(record, now)
         is_misdated = planned.armed_at > now + TAKEOVER_GRACE  # by a fast clock

@@ -76,7 +76,7 @@ class RetryRestore:
         if was_inherited:
             self._found.end_reported_by_leader(name, planned)
             return True
-        facts = self._found.collect_facts(name, runs)
+        facts = self._found.collect_facts(name, planned, runs)
         action = decide_at_startup(pending, facts, boot_id=retry_log.boot_id, now=retry_log.read_time())
         if isinstance(action, Settle):
             if can_move:
@@ -84,8 +84,9 @@ class RetryRestore:
             await self._end_locally(name, pending, action.reason, runs)
             return True
         assert job is not None
-        if isinstance(record, Handoff) and self._scopes.get_retry_rule(job) is OtherRetry.INHERIT:
-            # A daemon of any name may take this attempt, so the store has to choose one.
+        has_rivals = retry_log.supports_takeover or self._scopes.get_retry_rule(job) is OtherRetry.INHERIT
+        if isinstance(record, Handoff) and has_rivals:
+            # Another daemon may take this attempt too, so the store has to choose one.
             due = round_to_microseconds(min(planned.not_before, retry_log.read_time() + action.delay))
             takeover = TakeOver(replace(planned, not_before=due), record.from_host)
             return await self._found.take_over(job, record, takeover, facts, ()) is None

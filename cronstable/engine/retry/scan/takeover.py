@@ -142,7 +142,7 @@ class RetryTakeover:
             # Without the store, only a claim can keep an attempt from starting twice.
             return RETRY_DELAY
         runs = (*(stored or ()), *unstored)
-        facts = self._found.collect_facts(name, runs)
+        facts = self._found.collect_facts(name, planned, runs)
         match action := self._decide(name, record, offers, facts, now):
             case Leave(until):
                 self._agenda.check_after_next_run(name)
@@ -173,6 +173,10 @@ class RetryTakeover:
         )
         if is_offered and self._earlier_starts.is_logged_as_started(name, planned):
             return Settle(SettleReason.LAUNCHED)
+        if planned.is_pinned and get_writer(record) != self._retry_log.node:
+            # It was planned before an edit of `clusterPolicy`. A node that lacks the edit starts it without the lock.
+            action = decide_in_scan(record, facts, grace=TAKEOVER_GRACE, now=now)
+            return Settle(SettleReason.OWNER_MOVED) if isinstance(action, TakeOver) else action
         if is_offered or record == self._found.get_unconfirmed_takeover(name) or self._job_checks.is_renamed(name):
             # No other daemon will make the retry.
             return decide_in_scan(record, facts, grace=None, now=now)

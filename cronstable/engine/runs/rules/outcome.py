@@ -9,6 +9,7 @@ from typing import Final
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.open_run import needs_repeat
+from cronstable.model.policies import WROTE_TO_STDERR
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord
 
 STOP_EXIT_CODES: Final = frozenset({-2, -3, -15, 128 + 2, 128 + 3, 128 + 15})
@@ -49,7 +50,7 @@ def _match_rules(
     if rule.produces_stdout and "stdout" in streams:
         return "failsWhen=producesStdout and stdout is not empty"
     if rule.produces_stderr and "stderr" in streams:
-        return "failsWhen=producesStderr and stderr is not empty"
+        return WROTE_TO_STDERR
     return None
 
 

@@ -59,7 +59,7 @@ from cronstable.model.runs import Trigger
 
 START = 1_800_000_000.0
 LAST = 3
-FACTS = JobFacts("digest", enabled=True, reboot=False, policy=RetryPolicy(LAST))
+FACTS = JobFacts(exists=True, enabled=True, reboot=False, policy=RetryPolicy(LAST))
 FAILED = FailedRun("run0", 1_799_999_940, 0, Trigger.SCHEDULE, "node-a", 1, START - 10, 0.0, "exit 1")
 PLACE = PlannedAttempt(1, "run0", 1_799_999_940, "digest", START, START - 10, failed=FAILED)
 OWN = Pending(PLACE, "node-a", "a1", START - 10)

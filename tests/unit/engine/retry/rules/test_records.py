@@ -41,7 +41,7 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 NOW = 1_800_000_000.0
 PLACE = PlannedAttempt(2, "run0", int(NOW) - 100, "digest", NOW + 5, NOW - 5)
 MINE = Pending(PLACE, "node-a", "token", NOW - 5)
-FACTS = JobFacts("digest", enabled=True, reboot=False, policy=RetryPolicy(3))
+FACTS = JobFacts(exists=True, enabled=True, reboot=False, policy=RetryPolicy(3))
 FAILED = FailedRun("run1", PLACE.scheduled_at, 1, Trigger.RETRY, "node-a", 3, NOW - 5, 1.5, "exit 3")
 
 INSTANTS = st.floats(1e9, 4e9, allow_nan=False).map(round_to_microseconds)
@@ -141,9 +141,9 @@ def test_own_attempt_resumes_at_its_time_capped_by_the_policy(ahead: float, dela
 
 
 SETTLED_BY = [
-    (replace(FACTS, digest=None), SettleReason.JOB_REMOVED),
+    (replace(FACTS, exists=False), SettleReason.JOB_REMOVED),
     (replace(FACTS, enabled=False), SettleReason.DISABLED),
-    (replace(FACTS, digest="other"), SettleReason.CONFIG_CHANGED),
+    (replace(FACTS, can_repeat=False), SettleReason.CONFIG_CHANGED),
     (replace(FACTS, policy=RetryPolicy(1)), SettleReason.EXHAUSTED),
     (ran(NOW - 99), SettleReason.SUPERSEDED_BY_RUN),
     (replace(FACTS, current=RunKey("n", "job", int(NOW))), SettleReason.SUPERSEDED_BY_RUN),
