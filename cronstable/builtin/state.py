@@ -60,8 +60,8 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "type": "number",
                 "format": "seconds",
                 "minimum": 0,
-                "description": "How late an occurrence may start after an orderly restart. By default, it is missed. "
-                "With an election, this applies only to jobs with `onNodes`.",
+                "description": "How late an occurrence may start after an orderly restart or a freeze. The default is "
+                "`10m`, and 0 turns this off. With an election, it applies only to jobs with `onNodes`.",
                 "examples": [600],
             },
         },

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.config.model import ClusterConfig, StateConfig
+from cronstable.config.model import DEFAULT_CATCH_UP_WINDOW, ClusterConfig, StateConfig
 from cronstable.config.schema import fill_defaults
 from cronstable.config.validation.messages import find_close_match
 from cronstable.model.finding import Problem, Severity
@@ -134,7 +134,9 @@ def parse_state(
     settings = own if isinstance(own, dict) else {}
     runs = int(_get_number(section, "maxRunsPerJob", 1000))
     grace = _get_number(section, "gcGraceSeconds", 604_800)
-    window = 0.0 if "state.catchUpWindow" in overridden else _get_number(section, "catchUpWindow", 0)
+    window = _get_number(section, "catchUpWindow", DEFAULT_CATCH_UP_WINDOW)
+    if "state.catchUpWindow" in overridden:
+        window = 0.0  # The key is a plugin's, so nothing could turn the window off.
     return StateConfig(
         backend=backend,
         settings=backend.parse(settings) if backend.parse is not None else settings,

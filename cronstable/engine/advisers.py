@@ -123,6 +123,14 @@ class DateAdviser(Adviser):
         return compute_date(job.schedule, at)
 
 
+class CronAdviser(Adviser):
+    """Knows the crontabs from which jobs were imported."""
+
+    async def find_end(self, job: Job) -> EpochSeconds:
+        """Return the time up to which cron may have run the job's line, or 0."""
+        return 0
+
+
 class StreamAdviser(Adviser):
     """Knows the runs that cannot write to the daemon's stdout or stderr."""
 
@@ -148,6 +156,7 @@ class AdviserRegistry(Struct):
     results: ResultAdviser = field(default_factory=ResultAdviser)
     retries: RetryAdviser = field(default_factory=RetryAdviser)
     dates: DateAdviser = field(default_factory=DateAdviser)
+    cron: CronAdviser = field(default_factory=CronAdviser)
     streams: StreamAdviser = field(default_factory=StreamAdviser)
     commands: CommandAdviser = field(default_factory=CommandAdviser)
 

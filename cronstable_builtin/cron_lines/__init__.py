@@ -1,6 +1,7 @@
 """Tells of imported jobs whose lines are still or again active in cron.
 
-This module registers the validator. ``watch.py`` checks the crontabs while the daemon runs.
+This module registers the validator. ``watch.py`` checks the crontabs while the daemon runs, and ``ends.py`` before a
+catch-up.
 """
 
 from __future__ import annotations

@@ -99,7 +99,7 @@ class PinnedJobs:
         if contact >= at or any(each.status == "up" for each in members):
             self._checked[job.name] = max(self._checked[job.name], min(contact, now))
             return
-        if self._may_catch_up(members, at, now):
+        if self._may_catch_up(job, members, at, now):
             return
         self._checked[job.name] = until
         if self._is_reporter() and self._state.is_open and not self._pauses.covers(job, at):
@@ -107,10 +107,12 @@ class PinnedJobs:
             row = make_skipped_row(RunKey("", job.name, at), at=now, reason=Reason.DOWNTIME.value, detail=detail)
             self._alerts.count_missed(job, row, 1)
 
-    def _may_catch_up(self, members: Sequence[Member], at: EpochSeconds, now: EpochSeconds) -> bool:
+    def _may_catch_up(self, job: Job, members: Sequence[Member], at: EpochSeconds, now: EpochSeconds) -> bool:
         """Return True if a node of the job can still come within ``state.catchUpWindow``, and start the time ``at``."""
-        state = self._loaded.config.state
-        window = 0.0 if state is None else state.catch_up_window
+        deadline = job.options.starting_deadline
+        if deadline is not None and now - at > deadline:
+            return False
+        window = self._loaded.config.catch_up_window
         if not members:
             return now < at + window  # The node may be about to join.
         stops = (each.last_contact or 0 for each in members if each.status == "stopped")

@@ -19,7 +19,7 @@ def find_downtime(document):
 @pytest.fixture(scope="module")
 def restarted(daemons, tmp_path_factory):
     """A daemon whose job "tick" fell due while it was down."""
-    state = {"path": str(tmp_path_factory.mktemp("state"))}
+    state = {"path": str(tmp_path_factory.mktemp("state")), "catchUpWindow": 0}
     node = daemons({"name": "tick", "schedule": "* * * * * * *"}, name="missed", state=state)
     node.wait_until_ready()
     node.wait_for("jobs/tick/runs", lambda found: found["runs"])

@@ -53,15 +53,9 @@ def find_duplicates(jobs: Iterable[Job], machine: Machine, host: str) -> list[Du
 
     This blocks. A file that cannot be read has no such line.
     """
-    by_crontab = defaultdict[str, list[Job]](list)
-    read_headings = cache(_read_headings)
-    for job in filter(may_be_imported, jobs):
-        if job.options.imported_from.get("host", host) == host:
-            for path in _list_crontabs(job, read_headings):
-                by_crontab[path].append(job)
     found: list[Duplicate] = []
     seen = set()
-    for path, own in by_crontab.items():
+    for path, own in _group_by_crontab(jobs, host).items():
         with suppress(OSError, ValueError):
             duplicates = list(_match_lines(path, machine.read_lines(path), own))
             # Two of cron's folders may be one.
@@ -69,6 +63,34 @@ def find_duplicates(jobs: Iterable[Job], machine: Machine, host: str) -> list[Du
             found += [each for each in duplicates if (file, each.number) not in seen]
             seen |= {(file, each.number) for each in duplicates}
     return found
+
+
+def find_edit_times(jobs: Iterable[Job], machine: Machine, host: str) -> dict[str, float]:
+    """Return when each job's crontab last changed, by the job's name. This blocks."""
+    times: dict[str, float] = {}
+    for path, own in _group_by_crontab(jobs, host).items():
+        edited_at = _read_edit_time(machine.root + path)
+        for job in own:
+            times[job.name] = max(edited_at, times.get(job.name, 0.0))
+    return times
+
+
+def _read_edit_time(file: str) -> float:
+    """Return the file's time. That of its folder stands in for a crontab that is removed or hidden from this user."""
+    for path in (file, os.path.dirname(file)):
+        with suppress(OSError, ValueError):
+            return os.path.getmtime(path)
+    return 0.0
+
+
+def _group_by_crontab(jobs: Iterable[Job], host: str) -> dict[str, list[Job]]:
+    by_crontab = defaultdict[str, list[Job]](list)
+    read_headings = cache(_read_headings)
+    for job in filter(may_be_imported, jobs):
+        if job.options.imported_from.get("host", host) == host:
+            for path in _list_crontabs(job, read_headings):
+                by_crontab[path].append(job)
+    return by_crontab
 
 
 def _list_crontabs(job: Job, read_headings: Callable[[str], list[tuple[int, str]]]) -> list[str]:

@@ -81,6 +81,7 @@ def build_catch_up(parts: Components) -> None:
     parts.restart_window = RestartWindow(
         loaded=parts.loaded_config,
         gate=parts.gate,
+        pauses=parts.pause_tracker,
         snapshots=parts.job_set_snapshots,
         dispatcher=parts.dispatcher,
         recorder=parts.run_recorder,
@@ -183,6 +184,7 @@ def _make_job_visitor(parts: Components, woken: EventWakeup) -> JobVisitor:
         missed=parts.missed_runs,
         seen_writes=parts.daemon_host.seen_writes,
         catch_up=parts.catch_up,
+        restart_window=parts.restart_window,
         clock=parts.clock,
     )
     reader = ProgressReader(

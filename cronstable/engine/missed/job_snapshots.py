@@ -179,6 +179,18 @@ class JobSetSnapshots:
         """Return the snapshot that an earlier daemon left for ``job``."""
         return self._select(self._scopes.get(job).snapshot)
 
+    def list_last_runners(self, job: Job) -> list[JobSetSnapshot]:
+        """Return the stored snapshots of the daemons that may have run the job last, in this node's place.
+
+        Without an election, hosts may take turns on a shared store. The common snapshot is then that of the last one.
+        """
+        if (stored := self.get_stored(job)) is None:
+            return []
+        common = self._common
+        if common is not None and self._scopes.get(job).all_runs and identify_job(job) in common.since:
+            return [stored, common]
+        return [stored]
+
     def _select(self, source: StreamChoice) -> JobSetSnapshot | None:
         found = {
             StreamChoice.COMMON: self._common,

@@ -1,9 +1,10 @@
-"""Starts the occurrences that fell due during an orderly restart, if ``state.catchUpWindow`` is set."""
+"""Starts the occurrences that fell due during an orderly restart or a freeze, within ``state.catchUpWindow``."""
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
+from itertools import chain
 from typing import Final
 
 import anyio
@@ -13,6 +14,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.claims.values import is_exclusive
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.missed.checkpoints import has_checkpoint
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import MAX_WINDOW_RUNS, Window
@@ -27,23 +29,27 @@ from cronstable.system.wakeup import EventWakeup
 
 STORE_TIMEOUT: Final[Seconds] = 15.0
 """How long the late starts wait for the state store. After that, their occurrences are missed."""
+PAUSE_DELAY: Final[Seconds] = 5.0
+"""How long a late start waits after a freeze, so that this node can learn of a pause that another node has set."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RestartWindow:
-    """The catch-up window of a restart, and the backlog of the jobs without ``onMissed``.
+    """The catch-up window of a restart or a freeze, and the backlog of the jobs without ``onMissed``.
 
     In an election, only the jobs with ``onNodes`` have this window. No other node starts them in this node's place.
 
-    No claim or checkpoint shows which of these occurrences have started. So the window needs a snapshot that records a
-    recent stop, and that snapshot is replaced before the first late start. The backlog is only kept in memory.
+    No claim or checkpoint shows which of these occurrences have started. So a restart needs a snapshot that records a
+    recent stop, and that snapshot is replaced before the first late start. A freeze needs no store, because the daemon
+    knows what it has started. The backlog is only kept in memory.
 
-    One fault can repeat a start: a daemon in between has left no trace, because its store was away or was restored.
-    All three daemons must then have been running within one window.
+    One fault can repeat a start: a daemon in between has left no trace, because it had another store or none, or its
+    store was away or was restored. All three daemons must then have been running within one window.
     """
 
     _loaded: LoadedConfig
     _gate: Gate
+    _pauses: PauseTracker
     _snapshots: JobSetSnapshots
     _dispatcher: Dispatcher
     _recorder: RunRecorder
@@ -52,30 +58,46 @@ class RestartWindow:
     def __attrs_post_init__(self) -> None:
         self._is_stop_replaced: bool | None = None  # None until the store was asked
         self._replacing = anyio.Lock()
-        self._backlog: dict[str, deque[EpochSeconds]] = {}
-        self._added: list[Job] = []  # the jobs whose backlog has no task yet
+        self._began = self._clock.now()
+        self._backlog: dict[str, list[deque[EpochSeconds]]] = {}  # by job: the times of each gap
+        self._added: list[tuple[Job, deque[EpochSeconds]]] = []  # the gaps that have no task yet
         self._woken = EventWakeup()
 
     @property
     def length(self) -> Seconds:
         """The length of the window, or 0 if this daemon has none."""
-        state = self._loaded.config.state
-        return 0.0 if state is None else state.catch_up_window
+        return self._loaded.config.catch_up_window
 
-    async def find(self, job: Job) -> Window | None:
+    def covers(self, job: Job) -> bool:
+        """Return True if the job has this window."""
+        if not self.length or has_checkpoint(job):
+            return False
+        return _is_pinned(job) or not self._snapshots.has_election
+
+    async def find_after_restart(self, job: Job) -> Window | None:
         """Return the window for a job's downtime, or None if nothing may start late."""
-        stored = self._snapshots.get_stored(job)
-        if not self.length or has_checkpoint(job) or stored is None:
+        if not self.covers(job):
             return None
-        is_pinned = is_every_node(job) and bool(job.options.on_nodes)
-        if self._snapshots.has_election and not is_pinned:
+        snapshots = self._snapshots.list_last_runners(job)
+        oldest = after = int(self._clock.now().wall - self.length)
+        for stored in snapshots:
+            if (stopped_at := stored.get_stop(is_pinned=_is_pinned(job))) is None:
+                return None
+            after = max(after, stopped_at)
+        if all(stored.at < oldest for stored in snapshots) or not await self._replace_stop():
             return None
-        if (stopped_at := stored.get_stop(is_pinned=is_pinned)) is None:
+        return Window(after, limit=1 if is_exclusive(job) else MAX_WINDOW_RUNS)
+
+    def find_after_freeze(self, job: Job) -> Window | None:
+        """Return the window for a job's late gaps. It holds at most the newest occurrence that has fallen due."""
+        now = self._clock.now()
+        if not self.covers(job) or (newest := job.schedule.prev_before(int(now.wall) + 1)) is None:
             return None
-        oldest = int(self._clock.now().wall - self.length)
-        if stored.at < oldest or not await self._replace_stop():
-            return None
-        return Window(max(oldest, stopped_at), limit=1 if is_exclusive(job) else MAX_WINDOW_RUNS)
+        length = self.length
+        if self._loaded.config.state is None:
+            # A clock that was behind at the start jumps over the last daemon's times, and no store shows its runs.
+            length = min(length, now.boot - self._began.boot)
+        return Window(max(int(now.wall - length), newest - 1), limit=1)
 
     async def _replace_stop(self) -> bool:
         """Return True once the store no longer shows the last stop. Otherwise a crash could repeat a late start."""
@@ -89,14 +111,16 @@ class RestartWindow:
     # -- the backlog --------------------------------------------------------------------------------------------------
 
     def add(self, job: Job, times: Sequence[EpochSeconds]) -> None:
-        """Have these occurrences started, oldest first. A daemon calls this at most once for each job."""
-        self._backlog[job.name] = deque(times)
-        self._added.append(job)
+        """Have these occurrences started, oldest first. They do not wait for the late runs of an earlier gap."""
+        gap = deque(times)
+        waiting = filter(None, self._backlog.get(job.name, ()))
+        self._backlog[job.name] = [*waiting, gap]
+        self._added.append((job, gap))
         self._woken.set()
 
     def list_backlog(self, name: str) -> Sequence[EpochSeconds]:
         """Return the job's occurrences that wait for their turn, oldest first."""
-        return self._backlog.get(name, ())
+        return sorted(chain.from_iterable(self._backlog.get(name, ())))
 
     async def run(self) -> None:
         """Start the backlog until cancelled."""
@@ -104,13 +128,15 @@ class RestartWindow:
             while True:
                 await self._woken.wait()
                 self._woken.clear()
-                for job in self._added:
-                    tasks.start_soon(self._catch_up, job)
+                for job, times in self._added:
+                    tasks.start_soon(self._catch_up, job, times)
                 self._added = []
 
-    async def _catch_up(self, added: Job) -> None:
-        """Run a job's backlog one by one. Several minutes of a frequent job must not start at the same moment."""
-        times = self._backlog[added.name]
+    async def _catch_up(self, added: Job, times: deque[EpochSeconds]) -> None:
+        """Run the times of a gap one by one. Several minutes of a frequent job must not start at the same moment."""
+        was_frozen = times[0] > self._began.wall
+        if was_frozen and self._snapshots.has_election:
+            await self._clock.sleep(PAUSE_DELAY)
         while times and not self._loaded.stopping:
             at = times.popleft()
             job = self._gate.jobs.get(added.name, added)  # The gate refuses a job that a reload has removed.
@@ -123,7 +149,7 @@ class RestartWindow:
         """Return why an occurrence of the backlog no longer starts. The dispatcher checks the rest."""
         now = self._clock.now().wall
         deadline = job.options.starting_deadline
-        if self._gate.check_ownership(job).reason is Reason.PAUSED:
+        if self._pauses.find(job.name) is not None or self._pauses.covers(job, at):
             return Reason.PAUSED
         if deadline is not None and now - at > deadline:
             return Reason.STARTING_DEADLINE
@@ -131,7 +157,12 @@ class RestartWindow:
             return Reason.COALESCED
         return None
 
-    def take_backlog(self) -> dict[str, deque[EpochSeconds]]:
+    def take_backlog(self) -> dict[str, Sequence[EpochSeconds]]:
         """At the stop, remove and return the occurrences that have not started."""
-        backlog, self._backlog = self._backlog, {}
+        backlog = {name: self.list_backlog(name) for name in self._backlog}
+        self._backlog = {}
         return backlog
+
+
+def _is_pinned(job: Job) -> bool:
+    return is_every_node(job) and bool(job.options.on_nodes)

@@ -63,6 +63,7 @@ async def end(node, how):
 @virtual
 async def test_downtime_is_one_row_one_warning_and_counted(how):
     async with World(job()).running() as world:
+        world.state_keys["catchUpWindow"] = "5m"
         first = await world.start()
         await world.wait_until(70)
         await end(first, how)
@@ -527,7 +528,7 @@ async def test_a_store_that_opens_late_still_prevents_the_repeat_of_early_starts
 
 
 @virtual
-async def test_an_occurrence_during_the_stop_is_missed_although_the_next_clock_is_behind():
+async def test_an_occurrence_during_the_stop_starts_late_although_the_next_clock_is_behind():
     async with World(job(), at=DUE - 30).running() as world:
         world.lasts, first = 70.0, await world.start()
         await world.wait_until(10)
@@ -535,7 +536,7 @@ async def test_an_occurrence_during_the_stop_is_missed_although_the_next_clock_i
         node = await world.start(clock=VirtualClock.of_loop(wall=DUE + 75 - 3600))
         node.clock.step_wall(3600)
         await world.wait_until(130)
-        assert list_gaps(node) == [("late-resync", 60, 60, 1)]
+        assert (node.caught_up, list_gaps(node)) == ([60], [])
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -570,6 +571,7 @@ async def test_a_clock_that_goes_back_before_the_store_began_catches_nothing_up(
 @virtual
 async def test_the_gap_row_of_a_fast_clock_hides_no_later_gap(cause):
     async with World(job(TEN_MINUTES, onMissed="skip")).running() as w:
+        w.state_keys["catchUpWindow"] = 0
         node = await w.start()
         await w.wait_until(1)
         w.clock.step_wall(3630)

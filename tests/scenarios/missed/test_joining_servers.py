@@ -36,7 +36,6 @@ class Site(Fleet):
 
     def __init__(self, hosts="abc"):
         super().__init__()
-        self.state_keys = {"catchUpWindow": "10m"}
         self.hosts, self.joined, self.merged, self.up = hosts, set(), set(), {}
         self.failing = {f"{host}.failing" for host in hosts}
         self.job_keys = {}

@@ -1,4 +1,4 @@
-"""With ``state.catchUpWindow``, the next daemon starts what fell due during an orderly restart."""
+"""Within ``state.catchUpWindow``, a single daemon starts what fell due during an orderly restart or a freeze."""
 
 import math
 from contextlib import asynccontextmanager
@@ -25,7 +25,7 @@ class Daemon(Machine):
 class Site(World):
     node_class, refuses_snapshots = Daemon, False
 
-    def __init__(self, *jobs, window="10m", **keys):
+    def __init__(self, *jobs, window=None, **keys):
         super().__init__(*jobs, **keys)
         self.state_keys = {} if window is None else {"catchUpWindow": window}
 
@@ -41,6 +41,13 @@ class Site(World):
     async def start_at(self, second, wait=20):
         await self.wait_until(second)
         return await self.start(wait=wait)
+
+    async def freeze(self, node, since, until, wait=8):
+        await self.wait_until(since)
+        node.pause()
+        await self.wait_until(until)
+        node.heal()
+        await anyio.sleep(wait)
 
     def list_times(self, name="job"):
         return [start.at - DUE for start in self.starts if start.job == name]
@@ -105,20 +112,22 @@ async def test_a_time_is_missed_if_the_stop_has_waited_for_longer_than_the_windo
 
 
 @virtual
-async def test_without_the_key_the_time_is_missed():
-    async with Site(NIGHTLY, window=None).stopped() as site:
-        assert await read_skips(await site.start_at(70)) == [(60, 1, "downtime")]
+async def test_with_a_window_of_zero_a_restart_and_a_freeze_miss_their_times():
+    async with Site(job("1,2 8 * * *"), window=0).stopped() as site:
+        node = await site.start_at(70)
+        await site.freeze(node, 118, 132)
+        assert await read_skips(node) == [(60, 1, "downtime"), (120, 1, "late-resync")]
         assert site.starts == []
 
 
 @pytest.mark.parametrize("is_released", [False, True])
 @virtual
-async def test_the_key_counts_for_the_restart_that_adds_it_also_after_release_2_8(is_released):
-    async with Site(NIGHTLY, window=None).stopped() as site:
+async def test_the_window_covers_the_stop_of_a_daemon_without_one_also_of_release_2_8(is_released):
+    async with Site(NIGHTLY, window=0).stopped() as site:
         if is_released:
             snapshot = site.read_stream("roster/all")[-1]
             site.add_record("roster/all", {key: value for key, value in snapshot.items() if key != "stoppedAt"})
-        site.state_keys = {"catchUpWindow": "10m"}
+        site.state_keys = {}
         assert (await site.start_at(70)).caught_up == [60]
 
 
@@ -237,4 +246,100 @@ async def test_a_node_that_leaves_an_election_does_not_repeat_the_start_of_the_n
         await anyio.sleep(55)
         site.election = None
         await site.start(wait=10)
+        assert [start.node for start in site.starts] == ["b"]
+
+
+@pytest.mark.parametrize("other", ["stops before the time", "runs it", "runs it, and loses its row in a crash"])
+@virtual
+async def test_two_hosts_that_take_turns_on_one_store_start_a_time_once(other):
+    async with Site(NIGHTLY, state="shared").stopped() as site:
+        node = await site.start("b", wait=45)
+        node.state_down = "crash" in other
+        await site.wait_until(58 if other.startswith("stops") else 65)
+        if "crash" in other:
+            node.kill()
+        else:
+            await node.stop()
+        await site.start_at(70)
+        assert site.list_times() == [60]
+
+
+FREEZES = {
+    "a nightly job": (NIGHTLY, 75, [60], []),
+    "only the newest": (job(), 200, [180], [(60, 2, "late-resync")]),
+    "Forbid": (job(concurrencyPolicy="Forbid"), 200, [180], [(60, 2, "late-resync")]),
+    "the newest is on time": (job(), 185, [], [(60, 2, "late-resync")]),
+    "a deadline": (NIGHTLY | {"startingDeadlineSeconds": 12}, 75, [], [(60, 1, "late-resync")]),
+    "onMissed decides alone": (job(onMissed="run-all"), 200, [60, 120, 180], []),
+    "too late": (NIGHTLY, 665, [], [(60, 1, "late-resync")]),
+    "a long freeze": (job("1,30 8 * * *"), 1900, [1800], [(60, 1, "late-resync")]),
+}
+
+
+@pytest.mark.parametrize("state", ["local", None])
+@pytest.mark.parametrize("case", FREEZES)
+@virtual
+async def test_which_times_start_after_a_freeze(case, state):
+    definition, back_at, late, skips = FREEZES[case]
+    async with Site(definition, state=state).running() as site:
+        node = await site.start()
+        await site.freeze(node, 50, back_at)
+        assert (node.caught_up, await read_skips(node)) == (late, skips)
+
+
+@virtual
+async def test_the_late_run_after_a_clock_jump_is_done_for_the_audit_and_for_the_next_daemon():
+    async with Site(NIGHTLY).running() as site:
+        node = await site.start(wait=10)
+        site.clock.step_wall(100)
+        await anyio.sleep(10)
+        assert node.caught_up == [60]
+        await node.stop()
+        node = await site.start(wait=10)
+        assert (await type_in(node, "audit --since 1h")).code == 0
+        assert site.list_times() == [60]
+
+
+@pytest.mark.parametrize("state", ["local", None])
+@virtual
+async def test_a_clock_that_was_behind_at_the_start_does_not_repeat_the_run_of_the_last_daemon(state):
+    async with Site(NIGHTLY, state=state).running() as site:
+        node = await site.start(wait=80)
+        node.kill()
+        site.clock.step_wall(-3600)
+        await site.start(wait=5)
+        site.clock.step_wall(3600)
+        await anyio.sleep(10)
+        assert site.list_times() == [60]
+
+
+@pytest.mark.parametrize(("policy", "late"), [("Allow", [60, 120]), ("Forbid", [60])])
+@virtual
+async def test_a_freeze_during_the_late_run_of_a_restart_follows_the_overlap_policy(policy, late):
+    async with Site(job(concurrencyPolicy=policy)).stopped() as site:
+        site.lasts = 100
+        node = await site.start_at(70)
+        await site.freeze(node, 110, 135)
+        assert node.caught_up == late
+        assert await read_skips(node) == ([(120, 1, "concurrency-forbid")] if policy == "Forbid" else [])
+
+
+@pytest.mark.parametrize("until", [65, 100])
+@virtual
+async def test_a_freeze_does_not_start_a_paused_time(until):
+    async with Site(NIGHTLY).running() as site:
+        node = await site.start(wait=1)
+        await node.do(Pause("job", DUE + until))
+        await site.freeze(node, 50, 75)
+        assert (site.starts, await read_skips(node)) == ([], [(60, 1, "paused")])
+
+
+@virtual
+async def test_a_frozen_host_does_not_repeat_the_run_of_the_host_that_stood_in():
+    async with Site(NIGHTLY, state="shared").running() as site:
+        first = await site.start(wait=20)
+        first.pause()
+        await (await site.start("b", wait=60)).stop()
+        first.heal()
+        await anyio.sleep(10)
         assert [start.node for start in site.starts] == ["b"]

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Final
+
 from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
@@ -12,13 +15,17 @@ from cronstable.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.missed import MissedRuns
-from cronstable.engine.missed.rules.missed import Checkpoint, Window
+from cronstable.engine.missed.restart_window import RestartWindow
+from cronstable.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint, Window
 from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, subtract
-from cronstable.engine.scope import JobScopes
+from cronstable.engine.scope import JobScopes, StreamChoice
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import NOT_LOADED, ROLLED_BACK, Reason
 from cronstable.model.job import Job
+
+IN_CRON: Final = "cron may have run it, because its crontab has changed since, or has its line"
+"""The detail of an unknown fate after a return to cron."""
 
 
 class StoredProgress(Struct, frozen=True):
@@ -31,6 +38,7 @@ class StoredProgress(Struct, frozen=True):
     downtime: TimeRange | None  # the undecided gap before this daemon's start, if an occurrence falls into it
     forgot_until: EpochSeconds = 0  # a rollback may have removed the starts up to this time
     window: Window | None = None  # the part of the downtime that starts late without `onMissed`
+    cron_until: EpochSeconds = 0  # cron may have run the line of an imported job up to this time
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -49,11 +57,15 @@ class GapDecider:
     _missed: MissedRuns
     _seen_writes: SeenWrites
     _catch_up: CatchUp
+    _restart_window: RestartWindow
     _clock: Clock
 
     def late_gaps_need_history(self, job: Job, progress: StoredProgress) -> bool:
         """Return True if the late gaps may be caught up, or if another daemon may have handled some of their times."""
         if has_checkpoint(job) or self._scopes.is_cluster_wide(job) or progress.downtime is not None:
+            return True
+        may_take_turns = self._scopes.get(job).snapshot is StreamChoice.OWN_ELSE_COMMON
+        if may_take_turns and self._restart_window.covers(job):
             return True
         earlier = self._find_earlier_uptime(job, progress.presence)
         return any(gap.after < earlier.until for gap in self._gaps.get_late(job.name))
@@ -65,7 +77,8 @@ class GapDecider:
                 past = self._continue_catch_up(job, past, progress)
             if progress.downtime is not None:
                 self._decide_downtime(job, progress.downtime, past, progress)
-            self.decide_late(job, past, progress.presence, progress.through)
+            if self._gaps.get_late(job.name):
+                self._decide_late(job, past, progress, self._restart_window.find_after_freeze(job))
         self._gaps.forget(job.name)
         if job.name in self._checkpoints.backlog:
             self._catch_up.wake_soon()
@@ -113,6 +126,7 @@ class GapDecider:
             down = clip(tail, self._seen_writes.up_until - int(REPLAY_LIMIT))
             holes = [*holes, *subtract(tail, down)]
             tail = down
+        tail = self._skip_times_of_cron(job, tail, progress.cron_until)
         # If the daemon was also down for a part of the gap, the row names only the file.
         detail = NOT_LOADED if presence.was_left_out else None
         now = self._clock.now().wall
@@ -120,10 +134,22 @@ class GapDecider:
         # A daemon was running at these times. It may have started them, and died before it stored their rows.
         self._missed.skip(job, holes, Reason.FATE_UNKNOWN)
 
-    def decide_late(self, job: Job, past: KnownOccurrences, presence: Presence, through: int | None) -> None:
+    def _skip_times_of_cron(self, job: Job, gaps: Sequence[TimeRange], cron_until: EpochSeconds) -> list[TimeRange]:
+        """Skip the times that cron may have run. Return the others."""
+        later = clip(gaps, cron_until)
+        self._missed.skip(job, subtract(gaps, later), Reason.FATE_UNKNOWN, IN_CRON)
+        return later
+
+    def skip_late(self, job: Job, past: KnownOccurrences) -> None:
+        """Skip the late gaps of a job without ``onMissed``, while nothing is known of earlier daemons."""
+        unknown = StoredProgress(NO_CHECKPOINT, is_held=False, through=None, presence=Presence(), downtime=None)
+        self._decide_late(job, past, unknown, window=None)
+
+    def _decide_late(self, job: Job, past: KnownOccurrences, progress: StoredProgress, window: Window | None) -> None:
         """Catch up or skip the job's late gaps. Times that another daemon may have started are skipped."""
         now = self._clock.now().wall
-        earlier = self._find_earlier_uptime(job, presence)
+        through = progress.through
+        earlier = self._find_earlier_uptime(job, progress.presence)
         late = self._gaps.take_late(job, after=earlier.after)
         # A late gap reaches back into an earlier daemon's uptime only if the clock was behind. That daemon may have
         # started those times.
@@ -134,7 +160,8 @@ class GapDecider:
                 holes, tail = past.split(gap, through, is_proven=through is not None)
             else:
                 holes, tail = [], past.find_open(gap, is_proven=True)
-            self._missed.catch_up_or_skip(job, tail, Reason.LATE_RESYNC, now)
+            tail = self._skip_times_of_cron(job, tail, progress.cron_until)
+            self._missed.catch_up_or_skip(job, tail, Reason.LATE_RESYNC, now, window)
             self._missed.skip(job, holes, Reason.FATE_UNKNOWN)
 
     def _find_earlier_uptime(self, job: Job, presence: Presence) -> TimeRange:

@@ -53,7 +53,9 @@ class ProgressReader:
         if progress.downtime is not None or (checkpoint.backlog and not progress.is_held):
             progress = replace(progress, forgot_until=await self._forgotten.read_end())
         if progress.downtime is not None:
-            progress = replace(progress, window=await self._restart_window.find(job))
+            progress = replace(progress, window=await self._restart_window.find_after_restart(job))
+        if progress.downtime is not None or self._gaps.get_late(name):
+            progress = replace(progress, cron_until=await self._advisers.cron.find_end(job))
         past = await self._read_past(job, runs, progress)
         # A reload or an election may have happened during the reads.
         has_changed = self._gate.jobs.get(name) is not job or self._checkpoints.is_held(name) != progress.is_held
@@ -67,8 +69,8 @@ class ProgressReader:
         return True
 
     def recall_and_decide(self, job: Job, runs: RunsSnapshot) -> None:
-        """Decide the job's late gaps from what this daemon remembers, without reading the store."""
-        self._decider.decide_late(job, self._history_reader.recall(job, runs), Presence(), through=None)
+        """Skip the job's late gaps from what this daemon remembers, without reading the store."""
+        self._decider.skip_late(job, self._history_reader.recall(job, runs))
 
     def _owns(self, job: Job) -> bool:
         """Return True if the election, if there is one, lets this node start the job."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from attrs import define
 
 from cronstable.engine.gate.gate import Gate
@@ -61,7 +59,7 @@ class StopRecorder:
 
     async def abandon_backlog(self) -> None:
         """At the stop, record the backlog of this node's own jobs as missed, if it is only kept in memory."""
-        unstored: dict[str, Sequence[EpochSeconds]] = {**self._restart_window.take_backlog()}
+        unstored = self._restart_window.take_backlog()
         if not self._state.configured:
             unstored |= self._checkpoints.backlog
         for name, times in unstored.items():

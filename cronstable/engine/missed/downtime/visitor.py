@@ -63,7 +63,7 @@ class JobVisitor:
             return self._skipper.skip(job)
         if not self._is_restored:
             if not (has_checkpoint(job) or self._scopes.is_elected(job)):
-                # Only this node runs the job, and nothing is caught up, so its late gaps need no stored state.
+                # Only this node runs the job, so the rows of its late gaps need no stored state. A late start would.
                 self._reader.recall_and_decide(job, runs)
             return False
         return await self._reader.read_and_decide(job, runs)
