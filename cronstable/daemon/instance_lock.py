@@ -68,7 +68,7 @@ class InstanceLock:
         self.release()
         return (
             f"{_describe(conflict)}, so this one starts nothing. 'cronstable status' shows its jobs, and 'cronstable "
-            "try' tests an edited job. To run both, give each a state of its own. Without a state store, you can "
+            "try' tests an edited job. To run both, give each a state of its own. Without `state`, you can "
             "instead put a variable that tells them apart into a job's 'environment', with a value like ${TENANT}"
         )
 

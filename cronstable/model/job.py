@@ -147,7 +147,7 @@ class JobOptions:
 
     @property
     def at_each_start(self) -> bool:
-        """True if ``@reboot`` means each start of the daemon, even with a state store."""
+        """True if ``@reboot`` means each start of the daemon, even with a ``state`` section."""
         return bool(self._read("atEachStart"))
 
     @property

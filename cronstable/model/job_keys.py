@@ -39,7 +39,7 @@ class JobKey(Struct, frozen=True):
     """One key of a job. ``name`` is its dotted path within the job.
 
     ``schema`` is None if a built-in plugin supplies it. ``field`` names the field of ``JobOptions`` that holds the
-    value. Without one, the value is in ``raw``. ``needs_state``: only the default works without a ``state`` section.
+    value. Without one, the value is in ``raw``. ``needs_state``: only the default works without a state store.
     ``overridable``: a plugin that provides a key of this name keeps it. Set this for every key that is new after 2.0.
     """
 
