@@ -30,8 +30,6 @@ import functools, time, cronstable.config
 cronstable.config.load = functools.partial(cronstable.config.load, now=time.time())
 """
 """The tests of 2.1 load files with this private function, which now needs the time. Their plugins do not call it."""
-MOVED_MODULE = "cronstable.plugin.transfer_limit", "cronstable.process.transfer_limit"
-"""The tests of the runners of 2.9 patch a constant in this private module. Their plugins do not name it."""
 IMPORT_ALL = """
 import importlib, pkgutil, sys
 
@@ -86,9 +84,6 @@ def select_plugins(export_release, monkeypatch, tmp_path):
         tree = shutil.copytree(export_release(version), tmp_path / "tree", ignore=ignore)
         for package in tree.glob("cronstable*/"):
             shutil.rmtree(package)
-        for test in tree.glob("plugins/*/tests/**/test_*.py"):
-            text = test.read_text(encoding="utf-8")
-            test.write_text(text.replace(*MOVED_MODULE), encoding="utf-8")
         sources = [*tree.glob("plugins/*/src"), tree / "example/plugin-lease/src"]
         monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, sources)))
         # The nested run must not select its own long tests.
