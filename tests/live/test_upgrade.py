@@ -191,13 +191,15 @@ def roll(start, restart):
 
 
 def mute_beside_release(fleet):
-    """Mute all jobs in a mixed cluster. ``tick`` must go on each second, on either build."""
-    older = [node for node in fleet.nodes if is_on(node, "old")]
-    upgraded = next(node for node in fleet.nodes if node not in older)
-    answer = fetch(upgraded, "/mute", "POST", {"all": True}).json()
-    names = ", ".join(node.name for node in older)
-    assert answer["message"] == f"not confirmed: messages are still sent by {names}, because mutes need version 2.10"
-    assert [fetch(node, "/jobs/tick").json()["paused"] for node in older] == [None] * len(older)
+    """Mute all jobs on either build of a mixed cluster. Each node must have the mute, and ``tick`` must go on."""
+    names = ", ".join(sorted(node.name for node in fleet.nodes))
+    for build in "old", "new":
+        asked = next(node for node in fleet.nodes if is_on(node, build))
+        answer = fetch(asked, "/mute", "POST", {"all": True, "note": build}).json()
+        assert answer["message"] == f"confirmed by {names}"
+        for node in fleet.nodes:
+            job = fetch(node, "/jobs/tick").json()
+            assert (job["muted"]["note"], job["paused"]) == (build, None)
 
 
 def fetch(node, path, method="GET", body=None):
