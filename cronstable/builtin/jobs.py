@@ -30,15 +30,14 @@ _MONITORING: Final[dict[str, JsonSchema]] = {
         afterFailures=define(
             "integer", "Alert only after so many failed occurrences in a row.", 3, minimum=1, default=1
         ),
-        onMissed=flag("If true, a missed run counts as a failure.", False),
+        onMissed=flag("If true, a missed or stuck run counts as a failure.", True),
         repeatAfter=seconds("Seconds between reminders. 0 means no reminders.", 3600, minimum=0, default=86400),
         groupInterval=seconds(
             "After a failure, collect the alerts for the same destination for so long, and send them as one message. "
-            "0 sends each at once.",
+            "0 sends each at once. Without this key, only misses and stuck runs are collected, for 10 minutes.",
             600,
             minimum=0,
             maximum=86400,
-            default=0,
         ),
     ),
 }

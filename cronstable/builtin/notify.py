@@ -35,8 +35,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
             "notify.events": {
                 "type": "array",
                 "items": {"type": "string", "enum": [*EVENTS]},
-                "default": ["leader_change", "quorum_loss"],
-                "description": "The events of nodes to report.",
+                "description": "The events of nodes to report. Without this key, all are reported.",
                 "examples": [["quorum_loss", "quorum_recovery", "state_store_failure", "node_silence"]],
             },
             "notify.minDuration": seconds(

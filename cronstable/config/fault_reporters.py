@@ -22,6 +22,12 @@ def get_reporters(hook: Json | Section) -> Section:
     return reporters if isinstance(reporters, Mapping) else {}
 
 
+def selects_event(notify: Section, event: str) -> bool:
+    """Return True if the section ``notify`` asks for an event. Without ``events``, it asks for all."""
+    events = notify.get("events")
+    return not isinstance(events, list) or event in events
+
+
 def list_refusal_reporters(notify: Section, shared: Section, job_keys: Sequence[Section]) -> tuple[Section, ...]:
     """Return the ``report`` blocks that can tell of a refused start, best first.
 
@@ -33,8 +39,7 @@ def list_refusal_reporters(notify: Section, shared: Section, job_keys: Sequence[
 
 
 def _list_blocks(notify: Section, shared: Section, job_keys: Sequence[Section]) -> Iterator[Section]:
-    events = notify.get("events")
-    if isinstance(events, list) and "reload_failure" in events:
+    if selects_event(notify, "reload_failure"):
         yield get_reporters(notify)
     yield get_reporters(shared.get("alert"))
     yield get_reporters(notify)

@@ -163,6 +163,8 @@ class AlertPolicy:
     """The settings of ``alert``. ``reporters`` has the section of each reporter, by its name.
 
     The first message waits until ``after_failures`` occurrences have failed in a row.
+    ``group_interval`` applies to failures, and ``miss_interval`` to misses and stuck runs. 0 means no groups.
+    ``on_old_missed``: a miss that a starting daemon finds in the history opens an alert too.
     """
 
     reporters: Mapping[str, Any]
@@ -170,6 +172,17 @@ class AlertPolicy:
     on_missed: bool
     after_failures: int
     group_interval: Seconds = 0.0
+    miss_interval: Seconds = 0.0
+    on_old_missed: bool = False
+
+    @property
+    def longest_interval(self) -> Seconds:
+        """How long an alert can wait for its group."""
+        return max(self.group_interval, self.miss_interval if self.on_missed else 0.0)
+
+
+MISS_INTERVAL: Final[Seconds] = 600.0
+"""The ``groupInterval`` of misses, unless the key is written. One outage costs many jobs a run."""
 
 
 def read_alert_policy(section: object, *, may_group: bool = True) -> AlertPolicy | None:
@@ -179,7 +192,10 @@ def read_alert_policy(section: object, *, may_group: bool = True) -> AlertPolicy
     return AlertPolicy(
         section.get("report") or {},
         section.get("repeatAfter", 86_400.0),
-        section.get("onMissed", False),
+        section.get("onMissed", True),
         int(section.get("afterFailures", 1)),
-        section.get("groupInterval", 0.0) if may_group else 0.0,
+        group_interval=section.get("groupInterval", 0.0) if may_group else 0.0,
+        miss_interval=section.get("groupInterval", MISS_INTERVAL) if may_group else 0.0,
+        # Without the key, a node of 2.10 records a miss and opens no alert. An upgrade must not send those.
+        on_old_missed=section.get("onMissed", False),
     )

@@ -46,7 +46,7 @@ def alert_test_command(
 
     Each destination gets one sample, however many jobs share it. With JOB, only the reporters of those jobs are tested.
     The sample is about the job or node cronstable-test-alert. It can page people. A recovery then closes its incident.
-    With alert.groupInterval, a sample of a group follows.
+    If the destination of an alert gets groups, a sample of a group follows.
 
     A shell reporter runs its command. In a terminal, you are asked first.
 

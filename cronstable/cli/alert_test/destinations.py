@@ -124,7 +124,9 @@ def _get_reporters(hook: Section) -> Section:
 
 def _list_node_events(notify: Section) -> Sequence[Json]:
     events = notify.get("events")
-    return events if isinstance(events, list) else ()
+    if isinstance(events, list):
+        return events
+    return [*_NODE_PROBLEMS, *filter(None, _NODE_PROBLEMS.values())]
 
 
 def _identify(backend: NotifierBackend, section: Section) -> str:
@@ -174,9 +176,9 @@ class SampleBuilder(Struct, frozen=True):
         return sample, self._build_report(job, "onSuccess") if has_end else None
 
     def build_group(self, destination: Destination) -> Report | None:
-        """Return a sample of a group, if an ``alert`` with ``groupInterval`` has this destination."""
+        """Return a sample of a group, if an ``alert`` with groups has this destination."""
         policies = (get_alert_policy(job.options) for job in destination.users.get("alert", ()))
-        if not any(policy and policy.group_interval for policy in policies):
+        if not any(policy and policy.longest_interval for policy in policies):
             return None
         first, _ = self.build(destination)
         assert isinstance(first, Report)

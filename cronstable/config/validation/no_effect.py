@@ -375,7 +375,7 @@ def check_notify(
         if events:
             yield _advise(("notify",), "has no reporter, so nobody is told of the events", "add `report`")
     elif events is None and "cluster" not in sections and jobs and not any(map(_has_reporter, jobs)):
-        message = "sends nothing, because its default events need `cluster`, and it reports no jobs"
+        message = "tells only of the daemon's own problems, and reports no jobs"
         yield _advise(("notify",), message, "for the failures of jobs, use `alert` under `sharedDefaults`")
     if not isinstance(events, list):
         return

@@ -10,6 +10,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
+from cronstable.model.decision import STUCK
+from cronstable.model.policies import AlertPolicy
 from cronstable.plugin.contract.notifier import Report
 from cronstable.plugin.descriptors import NotifierBackend
 
@@ -42,6 +44,16 @@ def is_new_failure(report: Report) -> bool:
 def is_recovery(report: Report) -> bool:
     """Return True if the job runs again. It may still have work to repair."""
     return report.alert is not None and report.alert.kind == "recovered"
+
+
+def choose_interval(policy: AlertPolicy, report: Report) -> Seconds:
+    """Return the interval of an alert's group. Reminders and recoveries follow the misses of their incident."""
+    if report.alert is None or not report.alert.missed:
+        return policy.group_interval
+    is_miss = report.record.missed or report.record.skip_reason == STUCK
+    if is_new_failure(report) and not is_miss:
+        return policy.group_interval
+    return policy.miss_interval
 
 
 class WaitingAlert(Struct, frozen=True):

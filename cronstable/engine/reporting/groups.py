@@ -18,7 +18,7 @@ from msgspec import Struct
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.group_contents import make_group
-from cronstable.engine.reporting.group_window import WaitingAlert, Window, is_new_failure
+from cronstable.engine.reporting.group_window import WaitingAlert, Window, choose_interval, is_new_failure
 from cronstable.engine.reporting.incidents import IncidentStore
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.state.rules.records import decode_run
@@ -43,16 +43,16 @@ WHOLE_OUTPUTS: Final = 100
 
 
 class _Destination(Struct, frozen=True):
-    """A reporter's section as JSON, so that it can be a key, with the ``groupInterval`` of its jobs."""
+    """A reporter's section as JSON, so that it can be a key, with the interval of its alerts."""
 
     reporter: str
     settings: str
     interval: Seconds
 
     @classmethod
-    def of(cls, policy: AlertPolicy, reporter: str) -> _Destination:
+    def of(cls, policy: AlertPolicy, reporter: str, report: Report) -> _Destination:
         settings = json.dumps(policy.reporters.get(reporter), sort_keys=True, default=str)
-        return cls(reporter, settings, policy.group_interval)
+        return cls(reporter, settings, choose_interval(policy, report))
 
     @property
     def section(self) -> Json:
@@ -98,12 +98,13 @@ class AlertGrouper:
         ends = {}
         for reporter in reporters:
             section = policy.reporters.get(reporter)
+            destination = _Destination.of(policy, reporter, report)
             if is_new_failure(report):
-                self._drop_earlier_end(incident, _Destination.of(policy, reporter))
-            if not (policy.group_interval and self._reports.takes_groups(reporter, section)):
+                self._drop_earlier_end(incident, destination)
+            if not (destination.interval and self._reports.takes_groups(reporter, section)):
                 self._reports.send_alert(report, {reporter: section}, on_delivered)
                 continue
-            window = self._windows.setdefault(_Destination.of(policy, reporter), Window(policy.group_interval))
+            window = self._windows.setdefault(destination, Window(destination.interval))
             if is_resent and incident in window.waiting:
                 continue  # It is sent again for the sake of another reporter.
             if is_new_failure(report) and not is_urgent and window.is_quiet(now.boot):
@@ -123,7 +124,8 @@ class AlertGrouper:
     def _drop_earlier_end(self, incident: str, destination: _Destination) -> None:
         """Keep the end of an alert from following the job's next failure.
 
-        After an edit, that end can wait with the interval of another job. See ``destinations.py``.
+        The end of a miss can wait while a failure does not. After an edit, an end can also wait with the interval of
+        another job. See ``destinations.py``.
         """
         for other, window in self._windows.items():
             is_same_section = (other.reporter, other.settings) == (destination.reporter, destination.settings)
@@ -198,16 +200,17 @@ class AlertGrouper:
 
     def _route(self, destination: _Destination, alert: WaitingAlert) -> list[_Destination]:
         """Return where the present configuration sends an alert that has waited for ``destination``."""
-        former = alert.reports[-1].job
-        is_ended = is_edit_row(alert.reports[-1].record)  # The last message belongs to the former reporters.
+        latest = alert.reports[-1]
+        former = latest.job
+        is_ended = is_edit_row(latest.record)  # The last message belongs to the former reporters.
         job = former if is_ended else self._loaded.find_job(former.name) or former
         before = get_alert_policy(former.options)
         policy = get_alert_policy(job.options)
         if before is None or policy is None:
             return []
         if destination.reporter in policy.reporters:
-            return [_Destination.of(policy, destination.reporter)]
-        return [_Destination.of(policy, name) for name in policy.reporters if name not in before.reporters]
+            return [_Destination.of(policy, destination.reporter, latest)]
+        return [_Destination.of(policy, name, latest) for name in policy.reporters if name not in before.reporters]
 
     def _send_group(self, destination: _Destination, alerts: Sequence[WaitingAlert]) -> None:
         reports = [self._follow_rename(report) for alert in alerts for report in alert.reports]

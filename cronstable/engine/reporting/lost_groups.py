@@ -42,10 +42,10 @@ class LostGroupFinder:
         self._has_new_leader = True
 
     async def run(self) -> None:
-        """Check until cancelled, while a job has ``groupInterval``."""
+        """Check until cancelled, while the alert of a job has groups."""
         while True:
             jobs = self._gate.jobs
-            if not any(map(_get_interval, jobs.values())):
+            if not any(map(_has_groups, jobs.values())):
                 await self._gate.wait_for_load()
                 continue
             while jobs is self._gate.jobs:
@@ -89,15 +89,17 @@ class LostGroupFinder:
 
     def _find_untold(self, job: Job, peer: Member) -> RunRecord | None:
         """Return the job's open failure, if it has happened on the peer within its last interval."""
-        if not (interval := _get_interval(job)) or peer.last_contact is None:
+        if (policy := get_alert_policy(job.options)) is None or peer.last_contact is None:
             return None
         row = judge_job(self._gate.list_rows(job)).incident
         # The node that finds an interrupted run reports it.
         if row is None or row.node != peer.name or row.interrupted:
             return None
+        if not (interval := policy.miss_interval if row.missed else policy.group_interval):
+            return None
         return row if row.finished_at >= peer.last_contact - interval - LOST_AFTER else None
 
 
-def _get_interval(job: Job) -> Seconds:
+def _has_groups(job: Job) -> bool:
     policy = get_alert_policy(job.options)
-    return 0.0 if policy is None else policy.group_interval
+    return policy is not None and policy.longest_interval > 0

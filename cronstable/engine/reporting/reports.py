@@ -12,6 +12,7 @@ from functools import partial
 from anyio.abc import TaskGroup
 from attrs import define
 
+from cronstable.config.fault_reporters import get_reporters, selects_event
 from cronstable.config.loaded import LoadedConfig
 from cronstable.config.report_sections import owns_mask_key
 from cronstable.engine.advisers import AdviserRegistry
@@ -208,9 +209,11 @@ class ReportSender(RunObserver):
         return event in ("quorum_loss", "quorum_recovery")
 
     def _is_listed(self, event: str) -> bool:
-        """Return True if ``notify.events`` has the event."""
-        events = self._loaded.config.sections.get("notify", {}).get("events")
-        return event in (events if isinstance(events, list) else ("leader_change", "quorum_loss"))
+        """Return True if ``notify`` takes the event."""
+        notify = self._loaded.config.sections.get("notify", {})
+        if "events" not in notify and not self._sections.select(get_reporters(notify)):
+            return False  # Otherwise it would take messages from the alerts, and send them nowhere.
+        return selects_event(notify, event)
 
     async def finish(self) -> None:
         """Deliver the queued messages for a short time at shutdown, then drop the rest."""

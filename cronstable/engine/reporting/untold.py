@@ -196,7 +196,7 @@ class UntoldFinder:
         """Queue the alert and the hooks' reports that the job owes."""
         request = self._requests.get(job.name)
         problems = list_problems(job, health, self._advisers.undone.list_for_alert(job.name), self._loaded.node)
-        problem = next((row for row in problems if not row.missed or self._alerts.is_alerting_miss(job, row)), None)
+        problem = next((row for row in problems if not row.missed or self._is_news_of_miss(job, row, request)), None)
         is_teller = job.options.enabled and self._is_teller(job, problem, snapshot)
         if is_teller and (has_incident or self._may_be_untold(job, health, problem, request, snapshot)):
             opener = None if has_incident else problem
@@ -214,6 +214,18 @@ class UntoldFinder:
             failure = next((row for row in problems if not row.missed), None)
             reports = self._make_failure_reports(job, failure, snapshot) if is_teller else _NO_FAILURE
             self._hooks.release(job, {**reports, **self._make_late_report(job, snapshot)}, is_adopted=is_adopted)
+
+    def _is_news_of_miss(self, job: Job, row: RunRecord, request: _Request | None) -> bool:
+        """Return True if the job's alert tells of a miss that is known only from its row."""
+        policy = get_alert_policy(job.options)
+        if policy is None or not self._alerts.is_alerting_miss(job, row):
+            return False
+        if policy.on_old_missed or request is None or request.event is _Event.TURNED_ON:
+            return True
+        return request.event is _Event.UNMUTED and self._was_muted(job, row)
+
+    def _was_muted(self, job: Job, row: RunRecord) -> bool:
+        return any(each.covers(row.finished_at) for each in self._mutes.list_intervals(job.name))
 
     def _is_teller(self, job: Job, problem: RunRecord | None, snapshot: HostSnapshot) -> bool:
         """Return True unless another node's own store has the incident. The owner tells for a node that is down."""
@@ -240,8 +252,7 @@ class UntoldFinder:
         """Return True if a failure has happened during a mute, and its node has taken the held hooks with it."""
         if problem is None or self._state.shared or self._loaded.config.cluster is None:
             return False
-        was_muted = any(each.covers(problem.finished_at) for each in self._mutes.list_intervals(job.name))
-        return was_muted and not _is_stored_here(problem, snapshot)
+        return self._was_muted(job, problem) and not _is_stored_here(problem, snapshot)
 
     def _make_failure_reports(
         self, job: Job, failure: RunRecord | None, snapshot: HostSnapshot

@@ -322,7 +322,7 @@ function describeRetries({ maximumRetries: count = 0 } = {}) {
 
 function describeAlert(alert) {
   if (!alert || alert.enabled === false) return "off";
-  const { report = {}, repeatAfter = 86400, onMissed } = alert;
+  const { report = {}, repeatAfter = 86400, onMissed = true } = alert;
   const reminder = repeatAfter ? `reminds every ${formatSpan(repeatAfter)}` : "no reminders";
   const channel = Object.keys(report).join(", ") || "the log only";
   return `on failures${onMissed ? " and missed runs" : ""}, by ${channel}; ${reminder}`;
