@@ -11,11 +11,11 @@ from cronstable.model.decision import OVERLAP_SKIPS, STUCK
 from cronstable.model.job_state import JobState, judge_job
 from cronstable.model.results import LastRun
 from cronstable.model.rows import make_skipped_row
-from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord, merge_rows
+from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord, Trigger, had_nothing_to_do, merge_rows
 
 STUCK_OCCURRENCES: Final = 3
 STUCK_OCCURRENCES_AT_FIRST: Final = 10
-"""The occurrences that a run must hold back to be stuck, if its job has no success to compare it with."""
+"""The occurrences that a run must outlast to be stuck, if its job has no success to compare it with."""
 STUCK_FACTOR: Final = 3
 MIN_STUCK_SECONDS: Final = 30.0
 UNENDED: Final = "a timeout or a cancel could not end the run"
@@ -61,9 +61,9 @@ class JobRuns:
     def find_stuck(self, waits: Iterable[float] = ()) -> RunRecord | None:
         """Return a row that describes a stuck run, if there is one.
 
-        A run is stuck if it cannot be ended. The oldest run is also stuck if it has held back several occurrences, and
-        lasts far longer than usual. ``waits`` are the times at which attempts of the job began to wait for a pool.
-        No clock is read, so all nodes get the same result.
+        A run is stuck if it cannot be ended. The oldest run is also stuck if it lasts far longer than usual, and
+        several later occurrences were held back, are active beside it, or had nothing to do. ``waits`` are the times at
+        which attempts of the job began to wait for a pool. No clock is read, so all nodes get the same result.
         """
         for node, run in self.running:
             if run.stuck_since is not None:
@@ -71,16 +71,32 @@ class JobRuns:
         if not self.running:
             return None
         node, run = self.running[0]
-        skips = (row.finished_at for row in self.history if row.skip_reason in OVERLAP_SKIPS)
-        held = [at for at in (*skips, *waits) if at > run.started_at]
         usual = _estimate_duration(self)
-        lasts = max(held, default=0.0) - run.started_at
+        skips = [row.finished_at for row in self.history if row.skip_reason in OVERLAP_SKIPS]
+        beside = [each for _, each in self.running[1:]]
+        if usual is None or run.key.params:
+            # Nothing says how long this run may take. Only the schedule measures it then, and a backfill does not.
+            beside = [each for each in beside if each.key.trigger is Trigger.SCHEDULE]
+        signs = {
+            "later occurrences cannot start": [*skips, *waits],
+            "later runs pile up beside it": [each.started_at for each in beside],
+            # A command under `flock -n` ends so while the first run has the lock.
+            "later runs have nothing to do": [row.finished_at for row in self.history if had_nothing_to_do(row)],
+        }
         enough = STUCK_OCCURRENCES_AT_FIRST if usual is None else STUCK_OCCURRENCES
-        if len(held) < enough or lasts < max(MIN_STUCK_SECONDS, STUCK_FACTOR * (usual or 0.0)):
-            return None
-        compared = "" if usual is None else f", while a run usually takes {_format_span(usual)}"
-        detail = f"a run has lasted over {_format_span(lasts)}{compared}, and later occurrences cannot start"
-        return _make_stuck_row(node, run, max(held), detail)
+        for sign, times in signs.items():
+            later = [at for at in times if at > run.started_at]
+            lasts = max(later, default=0.0) - run.started_at
+            if len(later) >= enough and lasts >= max(MIN_STUCK_SECONDS, STUCK_FACTOR * (usual or 0.0)):
+                compared = "" if usual is None else f", while a run usually takes {_format_span(usual)}"
+                detail = f"a run has lasted over {_format_span(lasts)}{compared}, and {sign}"
+                return _make_stuck_row(node, run, max(later), detail)
+        return None
+
+
+def is_still_stuck(runs: JobRuns, row: RunRecord) -> bool:
+    """Return True for the row of a stuck run that is still active. No success of another run ends its alert."""
+    return row.skip_reason == STUCK and any(run.key.run_id == row.key.run_id for _, run in runs.running)
 
 
 def _estimate_duration(runs: JobRuns) -> float | None:

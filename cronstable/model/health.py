@@ -12,8 +12,8 @@ from typing import Final, Literal, NamedTuple
 from cronstable.model.account import JobHistory, Series, Standing, is_forgotten, judge_row
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.cluster_facts import ClusterFacts, SeriesByJob
-from cronstable.model.cluster_runs import JobRuns
-from cronstable.model.decision import STUCK, Reason
+from cronstable.model.cluster_runs import JobRuns, is_still_stuck
+from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.job_state import CLOSING, JobState, count_failed, covers, get_failed_time, is_tolerated, settles
 from cronstable.model.repairs import RepairAdvisor, RepairEntry
@@ -255,6 +255,8 @@ class HealthJudge:
 
     def _has_ended(self, job: Job, runs: JobRuns, row: RunRecord, failed_time: EpochSeconds) -> bool:
         """Return True if the rows show the end of an alert. This node's copy of the alert may lag behind them."""
+        if is_still_stuck(runs, row):
+            return False
         if any(settles(each, row) for each in runs.deciding):
             return True  # If an earlier failure is still open, the rows show that one.
         to_cover = failed_time or get_failed_time(row)
@@ -295,7 +297,7 @@ class HealthJudge:
         row = next(iter(self._find_alerts(job, runs).values()), None)
         if row is None:
             return None
-        if row.skip_reason == STUCK and any(run.key.run_id == row.key.run_id for _, run in runs.running):
+        if is_still_stuck(runs, row):
             return JobHealth("stuck", row)
         return JobHealth("missed" if row.missed else "failing", row)
 

@@ -60,11 +60,11 @@ class MonitorsFeature:
             log=core.log,
         )
         self._stuck_runs = StuckRuns(
-            tasks=core.tasks,
             loaded=core.loaded_config,
             cluster_runs=view.shared_runs,
             admissions=core.admission_controller,
             alerts=core.alert_sender,
+            clock=core.clock,
             log=core.log,
         )
         self.pinned_jobs = PinnedJobs(
@@ -141,7 +141,7 @@ class MonitorsFeature:
     @feature_hook
     def list_phases(self) -> Phases:
         return Phases(
-            service_loops=[self._stream_watch.run, self._lateness_watch.run],
+            service_loops=[self._stream_watch.run, self._lateness_watch.run, self._stuck_runs.run],
             on_stop=[self._lateness_watch.check],
             on_load=[self._store_events.load, self._silent_nodes.load, *(each.load for each in self._announcers)],
             scheduling_loops=[

@@ -48,6 +48,7 @@ from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.rules.records import decode_run, encode_run
+from cronstable.model.cluster_runs import is_still_stuck
 from cronstable.model.decision import ROLLED_BACK, Reason
 from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import Job
@@ -301,10 +302,19 @@ class AlertSender(RunObserver):
         is_covered = covers(success, incident.failed_time, needs_time=self._needs_time(job))
         if not (incident.is_failing and is_covered) or self._find_hold(job) is not None:
             return incident
+        if self._stays_stuck(job, incident, success):
+            return incident
         is_tracked = self._advisers.undone.is_tracked(job.name)
         undone = await self._advisers.undone.read_for_alert(job.name, int(incident.since)) if is_tracked else ()
         row = encode_run(success, self._loaded.node)
         return add_recovery(incident, row, policy, self._now(), has_undone=bool(undone))
+
+    def _stays_stuck(self, job: Job, incident: Incident, success: RunRecord) -> bool:
+        """Return True if another run is stuck. So a pile of runs has one recovery, even if some of them succeed."""
+        runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
+        rows = (decode_run(job.name, incident.run), runs.find_stuck())
+        others = (row for row in rows if row is not None and row.key.run_id != success.key.run_id)
+        return any(is_still_stuck(runs, row) for row in others)
 
     def review_undone(self, job: Job, rows: Sequence[RunRecord], *, has_changed: bool) -> None:
         """Close the incidents that a repair or a dismissal has settled. The job's ``rows`` were just read."""
