@@ -358,7 +358,7 @@ def _list_inputs(
 
 
 def _render_reasons(match: re.Match[str]) -> str:
-    alerts = {ReasonKind.MISSED: "with `alert.onMissed`", ReasonKind.INTERRUPTED: "yes"}
+    alerts = {ReasonKind.MISSED: "yes", ReasonKind.INTERRUPTED: "yes"}
     lines = "".join(
         f"| `{code}` | {alerts.get(kind, 'no')} | {kind.name.lower().replace('_', ' ')} | {REASON_TEXTS[code]} |\n"
         for kind in reversed(ReasonKind)

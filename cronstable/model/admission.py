@@ -87,7 +87,7 @@ class Admission:
 
     @classmethod
     def skip(cls, reason: str, *, missed: bool = False, cause: str | None = None) -> Admission:
-        """Skip the attempt. With ``missed``, the host logs a warning, and alerts if the job has ``alert.onMissed``.
+        """Skip the attempt. With ``missed``, the host logs a warning, and the job's ``alert`` counts a miss.
 
         ``cause`` is a short code for ``reason``, which the history stores. With ``parent-not-ok``, the occurrence is
         shown as "blocked". With any other code, it is shown as "skipped".

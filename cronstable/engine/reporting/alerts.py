@@ -385,7 +385,7 @@ class AlertSender(RunObserver):
         return policy is not None and policy.on_missed and not self._is_told_as_rollback(record)
 
     def count_missed(self, job: Job, record: RunRecord, new: int) -> None:
-        """Count ``new`` occurrences of a row as failures, if the job has ``alert.onMissed``."""
+        """Count ``new`` occurrences of a row as failures, unless ``alert.onMissed`` is false."""
         policy = self._find_policy(job)
         if policy is None or not policy.on_missed or not new:
             return

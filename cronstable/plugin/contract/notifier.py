@@ -99,8 +99,8 @@ HealthEvent: TypeAlias = Literal[
 class HealthChange:
     """A message that a problem of ``node`` began or ended at Unix time ``at``. ``host`` is the sending machine's name.
 
-    ``event`` is its name in ``notify.events``, such as ``node_silence``. A notifier gets only the events listed there,
-    except that ``reload_failure`` and ``reload_recovery`` can also go to the reporters of jobs.
+    ``event`` is its name in ``notify.events``, such as ``node_silence``. Without that key, ``notify`` gets all.
+    ``reload_failure`` and ``reload_recovery`` can also go to the reporters of jobs.
     So can a ``job_set_difference`` and its end if they have ``stops_jobs``: they are about jobs that do not run.
     The name of an end has the suffix ``_recovery``.
 
