@@ -10,9 +10,9 @@ from __future__ import annotations
 import fcntl
 import logging
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from itertools import chain, count
+from itertools import count
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from cronstable.config.model import Config, LoadResult, StateConfig
 from cronstable.daemon.identity import hash_variables
+from cronstable.system.directory_names import has_held_names
 from cronstable.system.node_files import locate_default_store, open_in_place, try_lock
 
 FIRST_DEPLOYMENT: Final = "default"
@@ -64,6 +65,16 @@ def rank_deployments(owners: Mapping[str, Owner], own: Owner) -> list[str]:
     return sorted(scores, key=scores.__getitem__, reverse=True)
 
 
+def _list_candidates(owners: Mapping[str, Owner], own: Owner, *, skips_first: bool) -> Iterator[str]:
+    """Yield the deployments that a daemon may have used, and then new ones without end."""
+    yield from rank_deployments(owners, own)
+    if FIRST_DEPLOYMENT not in owners and not skips_first:
+        yield FIRST_DEPLOYMENT
+    for number in count(2):
+        if (name := f"{FIRST_DEPLOYMENT}-{number}") not in owners:
+            yield name
+
+
 def read_owners(state: StateConfig) -> dict[str, Owner]:
     """Return the owner of each deployment. A file that cannot be read gives an empty one."""
     owners = {}
@@ -98,6 +109,7 @@ class DefaultStore:
         self._file: BinaryIO | None = None  # the owner file, which holds the lock
         self._recorded: Owner | None = None
         self._is_given_up = False
+        self._has_had_section = False  # A reload may remove a written `state`.
 
     def locate(self, environ: Mapping[str, str]) -> str | None:
         """Return the store's path for the loader, or None if this daemon has no default store."""
@@ -112,7 +124,10 @@ class DefaultStore:
         """Call ``read``, whose loader uses ``locate``, and put this daemon's deployment into the result."""
         result = read()
         config = result.config
-        if config is None or config.state is None or not config.state.is_default:
+        if config is None or config.state is None:
+            return result
+        if not config.state.is_default:
+            self._has_had_section = True
             return result
         own = Owner.of(config, self._config_path, self._environ)
         if self._deployment is None:
@@ -131,8 +146,9 @@ class DefaultStore:
         try:
             directory.mkdir(0o700, parents=True, exist_ok=True)
             owners = read_owners(state)
-            all_names = chain([FIRST_DEPLOYMENT], (f"{FIRST_DEPLOYMENT}-{number}" for number in count(2)))
-            for name in chain(rank_deployments(owners, own), (each for each in all_names if each not in owners)):
+            # A daemon with a written `state` has no owner file, but holds names against a second daemon.
+            has_neighbour = not self._has_had_section and has_held_names(directory)
+            for name in _list_candidates(owners, own, skips_first=has_neighbour):
                 if self._take(directory / f"{name}{_SUFFIX}", owners.get(name), own):
                     break
         except OSError as error:

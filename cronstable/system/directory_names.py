@@ -61,13 +61,25 @@ class DirectoryNames:
             os.close(self._descriptors.pop())
 
 
+def has_held_names(directory: Path) -> bool:
+    """Return True if any process holds a name in the directory. Blocks. Return False if that cannot be found out."""
+    with suppress(OSError, AttributeError):  # Only Linux has these locks.
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            return _has_other_lock(descriptor, [0], length=0)
+        finally:
+            os.close(descriptor)
+    return False
+
+
 def _list_offsets(below: Path, names: Sequence[str]) -> list[int]:
     return [int.from_bytes(hashlib.sha256(bytes(below / name)).digest()[:7]) for name in names]
 
 
-def _has_other_lock(descriptor: int, offsets: Sequence[int]) -> bool:
+def _has_other_lock(descriptor: int, offsets: Sequence[int], length: int = 1) -> bool:
+    """A ``length`` of 0 covers all later offsets."""
     for offset in offsets:
-        answer = fcntl.fcntl(descriptor, fcntl.F_OFD_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, offset, 1, 0))
+        answer = fcntl.fcntl(descriptor, fcntl.F_OFD_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, offset, length, 0))
         if _FLOCK.unpack(answer)[0] != fcntl.F_UNLCK:
             return True
     return False

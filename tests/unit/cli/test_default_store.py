@@ -15,6 +15,7 @@ from cronstable.daemon.identity import list_daemon_names
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import load_plugins
 from cronstable.system import node_files
+from cronstable.system.directory_names import DirectoryNames
 
 PLUGINS = load_plugins({})
 NEEDS_STORE = {"onMissed": "run-once", "concurrencyPolicy": "Forbid", "concurrencyScope": "cluster"}
@@ -135,6 +136,18 @@ def test_an_edit_or_a_move_keeps_the_deployment(machine, jobs, file, expected):
 
 def test_a_container_that_starts_before_the_last_one_stops_continues_its_data(machine):
     assert [machine.deploy("abc"), machine.deploy("abcd")] == ["default", "default"]
+
+
+def test_the_data_of_a_running_daemon_with_a_written_section_stays_its_own(machine):
+    directory, names = machine.directory / "state", DirectoryNames()
+    directory.mkdir(parents=True)
+    machine.start(machine.write(state={"path": str(directory)}))
+    reload_first = machine.reload
+    assert names.take(str(directory), ["a"])
+    assert machine.deploy("z", "other.yaml") == "default-2"
+    machine.write()
+    assert reload_first().config.state.settings.deployment == "default"
+    names.release()
 
 
 def test_a_damaged_owner_file_loses_no_data(machine):
