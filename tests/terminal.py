@@ -3,6 +3,7 @@
 A command runs in a thread. The event loop stands still until the command sends a request, sleeps or ends.
 """
 
+import asyncio
 import io
 import json
 import queue
@@ -119,8 +120,9 @@ async def _request(node, method, path, body, key):
         match_info={name: unquote(value) for name, value in match.groupdict().items()},
         headers=CIMultiDict({"Accept": "application/json"} | ({} if key is None else {"Idempotency-Key": key})),
         if_none_match=None,
-        remote=None,
-        transport=object(),
+        remote="127.0.0.1",
+        transport=asyncio.Transport(),
+        get_extra_info={}.get,
         path=url.path,
         read=read,
     )

@@ -4,7 +4,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from cronstable_builtin.answers.common import JsonObject, LimitedJson, one_of
+from cronstable_builtin.answers.common import ErrorJson, JsonObject, LimitedJson, one_of
 
 
 class HealthJson(TypedDict):
@@ -94,10 +94,11 @@ class JobSetIdJson(TypedDict):
 class WhoamiJson(TypedDict):
     authenticated: bool
     label: str
-    scopes: list[Annotated[str, one_of("control", "start", "view")]]
+    scopes: list[Annotated[str, one_of("control", "start", "state", "view")]]
     allScopes: bool
     jobs: NotRequired[Annotated[list[str], Meta(description="The names and patterns to which the token is limited.")]]
     user: NotRequired[Annotated[str, Meta(description="The person whom a proxy has named in `userHeader`.")]]
+    refusal: NotRequired[Annotated[ErrorJson, Meta(description="Why a caller without a token lacks the other scopes.")]]
 
 
 class OpenApiJson(TypedDict):

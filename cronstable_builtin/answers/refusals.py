@@ -25,6 +25,7 @@ class Code(StrEnum):
     # Another node may answer differently.
     NO_ROUTE = "no-route"  # path
     NO_TOKENS = "no-tokens"
+    FOREIGN_HOST = "foreign-host"  # host
     WRONG_NODE = "wrong-node"
 
     # The job's state forbids it.

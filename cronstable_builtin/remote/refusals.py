@@ -54,7 +54,14 @@ _OPTIONS: Final = {
 """The option for each field of a request."""
 
 _JOB_PATH: Final = re.compile(r"/jobs/([^/?]+)")
-_ABOUT_NODE: Final = (Code.NO_ROUTE, Code.NO_TOKENS, Code.WRONG_NODE, Code.NOT_RUNNING_HERE, Code.NO_SUCCESSOR)
+_ABOUT_NODE: Final = (
+    Code.NO_ROUTE,
+    Code.NO_TOKENS,
+    Code.FOREIGN_HOST,
+    Code.WRONG_NODE,
+    Code.NOT_RUNNING_HERE,
+    Code.NO_SUCCESSOR,
+)
 _ABOUT_REQUEST: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT)
 
 

@@ -46,28 +46,12 @@ def cronstable_check_jobs(jobs: Sequence[Job], sections: Mapping[str, Mapping[st
 
 
 def _check_access(web: Mapping[str, Json]) -> Iterable[Problem]:
-    has_token = bool(web.get("authTokens") or web.get("authToken"))
-    if not has_token and _has_open_port(web):
-        message = "there is no token, so any program or web page that reaches this port can read logs and start jobs"
-        hint = "add `authTokens`, or listen only on a unix:// socket"
-        yield Problem(("web", "listen"), message, Severity.ADVISORY, hint=hint)
     metrics = web.get("metrics")
     has_public_metrics = isinstance(metrics, dict) and metrics.get("public") and metrics.get("enabled") is not False
     if has_public_metrics and _has_limited_token(web):
         message = "the metrics show the names and results of all jobs, also to tokens that are limited to some `jobs`"
         hint = "remove `public`, and give Prometheus a token with the scope `view`"
         yield Problem(("web", "metrics", "public"), message, Severity.ADVISORY, hint=hint)
-
-
-def _has_open_port(web: Mapping[str, Json]) -> bool:
-    """Return True if a TCP listener accepts clients that have no certificate."""
-    listen = web.get("listen")
-    if not isinstance(listen, list):
-        return False
-    tls = web.get("tls")
-    checks_clients = isinstance(tls, dict) and tls.get("clientCa")
-    open_schemes = ("http:",) if checks_clients else ("http:", "https:")
-    return any(str(address).strip().lower().startswith(open_schemes) for address in listen)
 
 
 def _has_limited_token(web: Mapping[str, Json]) -> bool:

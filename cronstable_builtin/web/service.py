@@ -38,6 +38,7 @@ class WebService(Reconfigurable):
         self._host = host
         self._first_settings = settings
         self._guard = AccessControl(settings.tokens, settings.anonymous, host.clock, host.log)
+        self._guard.hosts.configure(settings)
         self._tls_contexts = TlsContexts()
         self._api = Api(host, settings, self._guard, self._tls_contexts)
         self._revoker = AccessRevoker(host, self._guard, self._api.streams)
@@ -76,6 +77,7 @@ class WebService(Reconfigurable):
         """Keep the listeners, and the streams of the callers whose rights stay the same."""
         assert isinstance(settings, WebSettings), "the host passes the result of parse"
         self._guard.configure(settings.tokens, settings.anonymous)
+        self._guard.hosts.configure(settings)
         self._api.configure(settings)
         self._revoker.end_streams()
         return await self._listeners.configure(settings)

@@ -16,6 +16,8 @@ from msgspec import Struct, convert
 
 from cronstable.api import InvalidSettings, Json, KeyPath, Problem, Section, read_text_file
 
+STATE: Final = "state"
+"""The part of ``view`` that shows no command and no output. Only a caller without a token can be limited to it."""
 VIEW: Final = "view"
 START: Final = "start"
 CONTROL: Final = "control"
@@ -125,11 +127,8 @@ def parse(section: Section) -> WebSettings:
     listen = _parse_listeners(section, problems)
     tokens = _parse_tokens(section, problems)
     anonymous = frozenset(_get_texts(section.get("anonymousScopes")))
-    if anonymous and not (section.get("authToken") or section.get("authTokens")):
-        hint = "set authToken or authTokens, or remove anonymousScopes: without tokens, every client has full access"
-        problems.append(
-            Problem(path=("anonymousScopes",), message="anonymousScopes needs at least one token", hint=hint)
-        )
+    if CONTROL in anonymous:
+        anonymous = ALL_SCOPES
     limited = next((token for token in tokens if token.jobs), None)
     if anonymous and limited is not None:
         message = (

@@ -27,3 +27,4 @@ cluster:
 web:
   listen:
     - http://0.0.0.0:8080
+  anonymousScopes: [control]      # no token; safe only because Compose publishes the port on 127.0.0.1

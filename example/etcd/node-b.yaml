@@ -22,3 +22,4 @@ state:                               # history, retries and pauses outlive a nod
 web:
   listen:
     - http://${CRONSTABLE_LISTEN:-127.0.0.1:8080}
+  anonymousScopes: [control]      # no token; safe only because Compose publishes the port on 127.0.0.1

@@ -47,7 +47,7 @@ data:
 
     web:
       listen:
-        - http://0.0.0.0:8080         # for the probes; a NetworkPolicy or authToken keeps others out
+        - http://0.0.0.0:8080         # other pods may only read the state; `kubectl port-forward` may do all
 
     defaults:
       captureStdout: true             # `cronstable logs` and reports show both streams

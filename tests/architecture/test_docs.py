@@ -165,10 +165,9 @@ def test_every_run_variable_is_documented() -> None:
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_the_sample_configurations_load_with_no_other_finding_than_the_open_api(name: str, plugins: Plugins) -> None:
+def test_the_sample_configurations_load_without_findings(name: str, plugins: Plugins) -> None:
     result = load_config(REPO / "example" / name, plugins, {})
-    # The API of these examples has no token, and validation says so.
-    assert [each.path for each in result.findings] == [("web", "listen")], format_findings(result.findings)
+    assert not result.findings, format_findings(result.findings)
     assert result.config is not None
     assert len(result.config.jobs) == 3
 

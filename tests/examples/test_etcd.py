@@ -19,8 +19,7 @@ EXAMPLE = REPO / "example" / "etcd"
 
 def loaded(path: Path, environ: Mapping[str, str]) -> Any:
     result = load(str(path), plugins=load_plugins(os.environ), environ=environ, hostname="host", now=0)
-    # The API of these examples has no token, and validation says so.
-    assert [each.path for each in result.findings] == [("web", "listen")], format_findings(result.findings)
+    assert not result.findings, format_findings(result.findings)
     assert result.config is not None
     return result.config
 

@@ -16,12 +16,10 @@ FILES = [path for path in EXAMPLES.glob("*/*.yaml") if path.parent.name not in O
 
 @pytest.fixture(params=["UTC", "Europe/Berlin"])
 def validate(request):
-    def validate(path, *, may_be_open=True, **environ):
+    def validate(path, **environ):
         result = load(str(path), plugins=get_plugins(), environ={"TZ": request.param, **environ}, hostname="h", now=0)
         assert all(job.options.capture_stdout and job.options.capture_stderr for job in result.config.jobs), path
-        # The API of most examples has no token, and validation says so.
-        findings = (each for each in result.findings if not (may_be_open and "there is no token" in each.message))
-        return format_findings(each for each in findings if each.severity != "note")
+        return format_findings(each for each in result.findings if each.severity != "note")
 
     return validate
 
@@ -47,4 +45,4 @@ def test_the_config_maps_of_the_examples(validate, tmp_path, name):
 @pytest.mark.parametrize("has_store", [True, False])
 def test_the_files_of_init(validate, tmp_path, port, has_store):
     path = write_starter(str(tmp_path), port, has_store=has_store, has_logs=has_store)
-    assert validate(path, may_be_open=False) == ""
+    assert validate(path) == ""

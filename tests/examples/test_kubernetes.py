@@ -35,8 +35,7 @@ def find_manifest(kind: str, name: str = "deployment") -> Any:
 
 def loaded(path: Path, environ: Mapping[str, str]) -> Any:
     result = load(str(path), plugins=load_plugins(os.environ), environ=environ, hostname="host", now=0)
-    # The API of these examples has no token, and validation says so.
-    assert format_findings([each for each in result.findings if "there is no token" not in each.message], "text") == ""
+    assert format_findings(result.findings, "text") == ""
     assert result.config is not None
     return result.config
 

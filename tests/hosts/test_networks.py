@@ -60,7 +60,7 @@ def test_spare_connections_and_a_slow_request_outlast_a_firewall_that_forgets(la
     wait_until(lambda: all(lab.list_starts(name)[1:] for name in names), IDLE + PATIENCE, "the second runs")
     assert sessions <= list_sessions(lab, node)
     assert "job slow: success" in node.read_log()
-    assert [line for line in node.read_log().splitlines() if "WARNING" in line and "no token" not in line] == []
+    assert [line for line in node.read_log().splitlines() if "WARNING" in line] == []
 
 
 def test_the_sessions_of_a_dead_follower_end_and_cancel_names_it(lab):

@@ -131,7 +131,6 @@ def test_each_backend_gives_valid_manifests_and_a_valid_configuration(backend, t
     # All pods share one peer list, so each finds itself in it.
     notes = [finding for finding in result.findings if "is this node itself" in finding.message]
     assert len(notes) == (backend == "gossip")
-    notes += [finding for finding in result.findings if "auth" in values and "there is no token" in finding.message]
     assert format_findings([finding for finding in result.findings if finding not in notes], "text") == ""
     cluster = result.config.cluster
     assert (cluster.backend.name, cluster.elect_leader) == (backend, True)

@@ -109,12 +109,7 @@ def check_failover(shell, ports):
     shell.run(kill)
     shell.wait_for("tick on b")
     shell.run(f"test -d ~/jobs || {INIT}", use, stop, "wait $B")
-    assert (
-        re.findall(
-            r"WARNING(?!.*there is no token)|fence|missed|fate-unknown\):|#[0-9a-f]{12}", shell.output[installed:]
-        )
-        == []
-    )
+    assert re.findall(r"WARNING|fence|missed|fate-unknown\):|#[0-9a-f]{12}", shell.output[installed:]) == []
 
 
 def check_install_hint(shell, directory):

@@ -19,6 +19,7 @@ from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.documents.health import describe_health
 from cronstable_builtin.web.documents.jobs import describe_job_parts
 from cronstable_builtin.web.documents.removed_jobs import add_removed
+from cronstable_builtin.web.limits.details import hide_details
 from cronstable_builtin.web.server.responses import CachedBody, compute_etag
 from cronstable_builtin.web.server.routes import JSON
 
@@ -50,7 +51,8 @@ class JobsDocument:
     The entity tag ignores the countdowns. Otherwise it would differ in every response.
     """
 
-    def __init__(self, *, words: bool, node: str | None = None) -> None:
+    def __init__(self, *, words: bool, details: bool = True, node: str | None = None) -> None:
+        self._details = details
         self._node = node
         self._words = words
         self._entries: dict[str, _CachedJob] = {}
@@ -118,6 +120,8 @@ class JobsDocument:
                 add_job_runs(after, job, runs, coverage)
                 after |= describe_admission(scopes, waiting) | health
                 add_retries(after, retries)
+                if not self._details:
+                    before, after = hide_details(before), hide_details(after)
                 entry = _encode_job(inputs, before, after)
             entries[name] = entry
         self._entries = entries

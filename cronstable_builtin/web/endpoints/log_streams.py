@@ -18,6 +18,7 @@ from cronstable_builtin.web.endpoints.run_lookup import (
     is_run_of_other_job,
     parse_run,
 )
+from cronstable_builtin.web.limits.details import EventsWithoutDetails
 from cronstable_builtin.web.server.context import NODE, ApiContext
 from cronstable_builtin.web.server.event_log import KINDS, EventSource
 from cronstable_builtin.web.server.responses import fail, parse_flag, parse_number, respond_json
@@ -97,9 +98,9 @@ class LogStreamEndpoints:
         kinds = frozenset(filter(None, request.query.get("kinds", "").split(",")))
         if unknown := sorted(kinds - set(KINDS)):
             fail(400, f"there are no events {unknown[0][:MAX_ID_LENGTH]!r}; there are {', '.join(KINDS)}")
-        return await self._streams.serve(
-            request, self._events.open_reader(request.headers.get("Last-Event-ID", ""), kinds)
-        )
+        may_view = self._context.identify_caller(request).may_view
+        reader = self._events.open_reader(request.headers.get("Last-Event-ID", ""), kinds)
+        return await self._streams.serve(request, reader if may_view else EventsWithoutDetails(reader))
 
 
 def _parse_line_number(text: str) -> int | None:

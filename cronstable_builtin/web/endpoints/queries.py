@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import product
 from typing import Final, Literal
 
 from aiohttp import web
 
 from cronstable.api import make_judge
 from cronstable_builtin.answers.cluster import ClusterJson, FleetJson, HandoverJson, MembersJson
+from cronstable_builtin.answers.common import ErrorJson
 from cronstable_builtin.answers.job_state import add_states
 from cronstable_builtin.answers.jobs import JobJson, JobsJson, StatusJson
 from cronstable_builtin.answers.node import (
@@ -82,7 +84,10 @@ class QueryEndpoints:
         self._context = context
         self._host = context.host
         self._load = load
-        self._jobs = {words: JobsDocument(words=words) for words in (False, True)}
+        self._jobs = {
+            (words, details): JobsDocument(words=words, details=details)
+            for words, details in product((False, True), repeat=2)
+        }
         self._activity = ActivityDocument()
         self._status_json = StatusDocument(lambda snapshot, wall: dumps(status.describe_status(snapshot, wall)))
         self._status_text = StatusDocument(lambda snapshot, wall: status.format_status(snapshot, wall).encode())
@@ -111,8 +116,9 @@ class QueryEndpoints:
     @get("/jobs", "List all jobs", JobsJson, 304, 400, 404, query=(_WORDS, NODE))
     async def _get_jobs(self, request: web.Request) -> web.Response:
         words = parse_flag(request, "words")
+        details = self._context.identify_caller(request).may_view
         snapshot, node = await self._context.read_cluster(request)
-        document = self._jobs[words] if node is None else JobsDocument(words=words, node=node)
+        document = self._jobs[words, details] if node is None else JobsDocument(words=words, details=details, node=node)
         cached = await document.render(snapshot, self._context.wall)
         if has_etag(request, etag := cached.headers["ETag"]):
             return web.Response(status=304, headers={"ETag": etag, "Vary": "Accept-Encoding"})
@@ -284,6 +290,8 @@ class QueryEndpoints:
             answer["jobs"] = [*caller.jobs]
         if caller.user:
             answer["user"] = caller.user
+        if caller.refusal is not None:
+            answer["refusal"] = ErrorJson(error=caller.refusal.text, **caller.refusal.to_fields())
         return respond_json(answer)
 
     @get("/healthz", "Check that the daemon is alive", HealthJson, public=True)

@@ -29,20 +29,22 @@ from cronstable_builtin.web.endpoints.periods import PeriodEndpoints
 from cronstable_builtin.web.endpoints.planning import ScheduleEndpoints
 from cronstable_builtin.web.endpoints.queries import QueryEndpoints
 from cronstable_builtin.web.endpoints.rerun_steps import RerunStepEndpoint
+from cronstable_builtin.web.limits.details import hide_encoded
 from cronstable_builtin.web.limits.host import limit_host
 from cronstable_builtin.web.limits.job_limit import JobLimit
-from cronstable_builtin.web.server.auth import SAFE_METHODS, AccessControl, is_cross_site, is_dashboard_behind_proxy
+from cronstable_builtin.web.server.auth import AccessControl, is_cross_site, is_dashboard_behind_proxy
 from cronstable_builtin.web.server.certificates import CertificateExpiryReader
 from cronstable_builtin.web.server.connection import Connection
 from cronstable_builtin.web.server.connection_limit import compute_max_connections
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.declining import decline_unless_ready, needs_this_node
 from cronstable_builtin.web.server.event_log import EventLog, EventSource, LimitedEvents
-from cronstable_builtin.web.server.responses import ApiError, fail, respond_error, respond_with_etag
+from cronstable_builtin.web.server.responses import ApiError, fail, respond_encoded, respond_error, respond_with_etag
+from cronstable_builtin.web.server.route_rights import ALL_JOBS_NEEDED, STATE_WITH_DETAILS, TOKEN_NEEDED, choose_scope
 from cronstable_builtin.web.server.routes import Endpoint, Route, collect_routes, get
 from cronstable_builtin.web.server.streams import StreamSender
 from cronstable_builtin.web.server.tls_contexts import TlsContexts
-from cronstable_builtin.web.settings import CONTROL, START, VIEW, WebSettings
+from cronstable_builtin.web.settings import WebSettings
 
 MAX_BODY: Final = 64 * 1024
 """Maximum size of a request body in bytes. A larger body gets 413."""
@@ -51,13 +53,6 @@ READ_TIMEOUT: Final = 10.0
 """Seconds for a request body to arrive."""
 WRITE_TIMEOUT: Final = 30.0
 """Seconds for a client to read its response before it is disconnected."""
-
-TOKEN_NEEDED: Final = frozenset({"/shutdown"})
-"""Paths that always need a token. They are refused if no token is configured."""
-ALL_JOBS_NEEDED: Final = frozenset(
-    {"/metrics", "/state/documents", "/state/records", "/drain", "/drain/status", "/undrain", "/shutdown"}
-)
-"""Paths that a token with ``jobs`` may not use."""
 
 
 class Api:
@@ -121,6 +116,16 @@ class Api:
         method = "GET" if request.method == "HEAD" else request.method
         return handlers[method, path]
 
+    async def _respond_without_details(self, request: web.Request) -> web.Response:
+        """Call the usual handler, and remove the details from its JSON."""
+        whole = cast("web.Response", await request.match_info.handler(request))
+        if whole.status == 304:
+            return whole
+        body = cast("bytes", whole.body)
+        # The handler's entity tag is a hash of the details too, so it is replaced.
+        shown = await self._context.render_in_thread(lambda: hide_encoded(body))
+        return respond_with_etag(request, shown) if "ETag" in whole.headers else respond_encoded(shown)
+
     @get("/openapi.json", "Get this OpenAPI document", OpenApiJson, 304)
     async def _get_openapi(self, request: web.Request) -> web.Response:
         version = self._host.snapshot().version
@@ -158,6 +163,8 @@ class Api:
         if self._tls_contexts.is_outdated(request.transport):
             connection.close()  # takes effect after this response
         try:
+            if self._guard.hosts.find_foreign_name(request) and request.path not in self._public_paths:
+                await self._guard.hosts.look_up_names(self._host)
             handler = self._admit(request) or handler
             if request.can_read_body:
                 await _read_body(request)
@@ -237,23 +244,19 @@ class Api:
         if request.path in self._public_paths:
             return None
         caller = self._guard.find_caller(request)
-        self._guard.authorize(caller, _choose_scope(request, path), token_needed=path in TOKEN_NEEDED)
+        self._guard.authorize(caller, choose_scope(request, path), token_needed=path in TOKEN_NEEDED)
         if path and path not in self._enabled_paths:
             raise web.HTTPNotFound
-        cast("Connection", request.protocol).caller_jobs = caller.jobs
-        if not (caller.jobs and path) or request.method == "OPTIONS":
+        cast("Connection", request.protocol).caller = caller
+        if not path or request.method == "OPTIONS":
+            return None
+        if not caller.may_view and path in STATE_WITH_DETAILS:
+            return self._respond_without_details
+        if not caller.jobs:
             return None
         if path in ALL_JOBS_NEEDED:
             fail(403, f"token {caller.label!r} is limited to some jobs, and this needs a token for all")
         return self._find_limited_handler(request, path, caller.jobs)
-
-
-def _choose_scope(request: web.Request, path: str) -> str | None:
-    """Return the scope that a request needs, or None if any will do."""
-    if request.method in SAFE_METHODS:
-        return None if path == "/whoami" else VIEW
-    is_plain_start = path == "/jobs/{name}/start" and request.query.get("force") != "true"
-    return START if is_plain_start else CONTROL
 
 
 async def _read_body(request: web.Request) -> None:

@@ -1,4 +1,4 @@
-"""Access control: bearer tokens with scopes, and protection against cross-site requests."""
+"""Access control: bearer tokens with scopes, the rights of callers without one, and cross-site requests."""
 
 from __future__ import annotations
 
@@ -11,24 +11,32 @@ from dataclasses import dataclass, field, replace
 from aiohttp import web
 
 from cronstable.api import Clock
-from cronstable_builtin.answers.refusals import Code
-from cronstable_builtin.web.server.responses import fail
+from cronstable_builtin.answers.common import RefusalJson
+from cronstable_builtin.answers.refusals import Code, Refusal
+from cronstable_builtin.web.server.locality import HostChecker, is_local
+from cronstable_builtin.web.server.responses import ApiError, fail
 from cronstable_builtin.web.server.throttled_warning import ThrottledWarning
-from cronstable_builtin.web.settings import ALL_SCOPES, ANONYMOUS, CONTROL, VIEW, Token, normalize_origin
+from cronstable_builtin.web.settings import ALL_SCOPES, ANONYMOUS, CONTROL, STATE, VIEW, Token, normalize_origin
 
 TOKEN_HEADER = "X-Cronstable-Token"
 """Carries the token where a proxy uses ``Authorization`` for its own password."""
 MAX_NAME = 100
 """The characters that the history keeps of a caller's name."""
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
-"""Read-only HTTP methods. They need the ``view`` scope and are allowed from any origin."""
+"""Read-only HTTP methods. They are allowed from any origin."""
+_NOT_LOCAL = Refusal(
+    "a caller on another machine, or outside the node's container, needs a token for this, and the node has none; "
+    "add one to web.authTokens, or let everyone in with `web.anonymousScopes: [control]`",
+    Code.NO_TOKENS,
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
     """The sender of a request. If it is ``authenticated``, the fields are those of its ``Token``.
 
-    ``user`` is the person whom a proxy has named in the token's ``user_header``.
+    ``user`` is the person whom a proxy has named in the token's ``user_header``. ``refusal`` is the answer to a request
+    beyond ``scopes``, if the caller's address or ``Host`` header has narrowed them.
     """
 
     label: str
@@ -38,6 +46,18 @@ class Caller:
     jobs: tuple[str, ...] = ()
     user_header: str | None = None
     user: str = ""
+    refusal: Refusal | None = None
+
+    @property
+    def may_view(self) -> bool:
+        """Whether the caller may see commands and output."""
+        return VIEW in self.scopes
+
+    def has_scope(self, scope: str) -> bool:
+        """Return True if the caller has ``scope``, or one that includes it."""
+        if scope in self.scopes or CONTROL in self.scopes:
+            return True
+        return scope == STATE and self.may_view
 
     @property
     def name(self) -> str:
@@ -54,6 +74,7 @@ class AccessControl:
 
     def __init__(self, tokens: Iterable[Token], anonymous: frozenset[str], clock: Clock, log: logging.Logger) -> None:
         self._warning = ThrottledWarning(clock, log)
+        self.hosts = HostChecker()
         self.configure(tokens, anonymous)
 
     def configure(self, tokens: Iterable[Token], anonymous: frozenset[str]) -> None:
@@ -101,6 +122,8 @@ class AccessControl:
         caller = self.identify(find_token(request), request.remote or "a unix socket")
         if caller is None:
             fail(401, "a valid token is needed", Code.TOKEN_NEEDED)
+        if not caller.authenticated:
+            return self._narrow(caller, request)
         if caller.user_header is None:
             return caller
         # With two values, the proxy has added its own to one that the client has sent.
@@ -110,16 +133,35 @@ class AccessControl:
             fail(403, f"token {caller.label!r} needs the person's name, once, in the header {caller.user_header}")
         return replace(caller, user="".join(char if char.isprintable() else "?" for char in user))
 
+    def _narrow(self, caller: Caller, request: web.Request) -> Caller:
+        """Return a caller without a token, with only the scopes that its address and its ``Host`` header allow."""
+        is_open = CONTROL in self._anonymous
+        if not (self._tokens or is_open or is_local(request)):
+            caller = Caller(ANONYMOUS, self._anonymous or frozenset({STATE}), refusal=_NOT_LOCAL)
+        if caller.may_view and (name := self.hosts.find_foreign_name(request)) is not None:
+            caller = Caller(ANONYMOUS, frozenset({STATE}), refusal=_refuse_host(name[:MAX_NAME]))
+        return caller
+
     def authorize(self, caller: Caller, scope: str | None, *, token_needed: bool) -> None:
         """Fail with 401 or 403 unless ``caller`` has ``scope``. ``token_needed`` refuses anonymous callers."""
         if token_needed and not self._tokens:
             fail(403, "this needs a token, and web.authToken and web.authTokens are not set", Code.NO_TOKENS)
-        is_allowed = scope is None or scope in caller.scopes or CONTROL in caller.scopes
+        is_allowed = scope is None or caller.has_scope(scope)
+        if not is_allowed and (refusal := caller.refusal) is not None:
+            raise ApiError(403, refusal.text, RefusalJson(**refusal.to_fields()))
         if not caller.authenticated and (token_needed or not is_allowed):
             fail(401, "a valid token is needed", Code.TOKEN_NEEDED)
         if not is_allowed:
-            missing = VIEW if scope == VIEW else CONTROL
+            missing = VIEW if scope in (STATE, VIEW) else CONTROL
             fail(403, f"token {caller.label!r} lacks the scope {missing!r} that this needs")
+
+
+def _refuse_host(name: str) -> Refusal:
+    text = (
+        f"this needs a token, because {name!r} is not known as a name of this node; "
+        "use the node's address, or add the name to web.publicUrl or web.allowedOrigins"
+    )
+    return Refusal(text, Code.FOREIGN_HOST, {"host": name})
 
 
 def find_token(request: web.Request) -> str | None:

@@ -11,6 +11,8 @@ from typing import Any, Final, cast
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
+from cronstable_builtin.web.server.auth import Caller
+
 HEAD_TIMEOUT: Final = 10.0
 """Seconds for a request head to arrive, counted from the connect or, for a later request, from its first byte."""
 KEEP_ALIVE_TIMEOUT: Final = 75.0
@@ -38,8 +40,8 @@ class Connection(web.RequestHandler):
         self._between_requests = False
         self._deadline = _Deadline()
         self.has_answered = False
-        self.caller_jobs: tuple[str, ...] = ()
-        """The ``jobs`` of the caller's token when the current request was admitted."""
+        self.caller: Caller | None = None
+        """The caller as it was when the current request was admitted."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the deadline for the first request, or close the connection if the service has stopped."""

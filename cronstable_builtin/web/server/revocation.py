@@ -16,7 +16,7 @@ from cronstable_builtin.web.server.connection import Connection
 from cronstable_builtin.web.server.declining import decline_unless_ready
 from cronstable_builtin.web.server.responses import ApiError
 from cronstable_builtin.web.server.streams import StreamSender
-from cronstable_builtin.web.settings import VIEW, Token
+from cronstable_builtin.web.settings import STATE, Token
 
 CHECK_INTERVAL: Final[Seconds] = 30.0
 MAX_PROXIED_AGE: Final[Seconds] = 300.0
@@ -68,11 +68,12 @@ class AccessRevoker:
     def _must_end(self, request: web.Request, age: Seconds) -> bool:
         try:
             caller = self._guard.find_caller(request)
-            self._guard.authorize(caller, VIEW, token_needed=False)
+            self._guard.authorize(caller, STATE, token_needed=False)
             if request.path == "/events":  # A node can take hours to stop, and has left the cluster by then.
                 decline_unless_ready(self._host, request)
         except ApiError:
             return True
-        if caller.jobs != cast("Connection", request.protocol).caller_jobs:
+        admitted = cast("Connection", request.protocol).caller
+        if admitted is None or (caller.jobs, caller.may_view) != (admitted.jobs, admitted.may_view):
             return True
         return bool(caller.user) and age > MAX_PROXIED_AGE - CHECK_INTERVAL  # The next check would be too late.

@@ -6,6 +6,15 @@ export function parseAddress() {
   return { path: path || "#/jobs", options: new URLSearchParams(query.join("?")) };
 }
 
+/** Remove the token from a sign-in link, #token=TOKEN, and return it. Any other address gives null. */
+export function takeToken() {
+  const [, token] = location.hash.match(/^#token=(.*)/) ?? [];
+  if (token === undefined) return null;
+  history.replaceState(null, "", formatAddress("#/jobs", new URLSearchParams()));
+  // Unlike decodeURIComponent, this accepts a stray percent sign. A plus is no space here.
+  return new URLSearchParams(`token=${token.replaceAll("+", "%2B")}`).get("token").trim() || null;
+}
+
 /** Return the address of `path`, by default with the current options. */
 export function formatAddress(path, options = parseAddress().options) {
   return String(options) ? `${path}?${options}` : path;

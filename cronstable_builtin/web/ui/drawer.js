@@ -310,6 +310,7 @@ export class Drawer {
   #openLog() {
     const { run = null, at, blocker, isLoading } = this.#shown;
     if (isLoading) return h("p", { class: "empty" }, "Loading…");
+    if (this.#model.rights.seesOnlyState) return h("p", { class: "empty" }, "The output is hidden without a token.");
     if (at) {
       const cause = blocker && renderButton("log", `Open ${blocker}`, () => this.#actions.show(blocker, "log"));
       return h("div", { class: "empty" }, h("p", {}, "This occurrence has no log."), cause);
@@ -371,6 +372,9 @@ export class Drawer {
       return found.monitored || found.runs.length || isWanted ? renderResources(found) : null;
     }
     const renderOlder = (text) => renderButton(null, text, () => this.#showOlderRows());
+    const { seesOnlyState } = this.#model.rights;
+    if (section === "actions" && seesOnlyState) return null;
+    if (section === "details" && seesOnlyState) return renderDim("The settings are hidden without a token.");
     if (section === "actions") {
       const list = await this.#api.getOnce(`actions?${new URLSearchParams({ job: name, limit: this.#rowLimit })}`);
       const hasOlder = list.truncated && list.actions.length === this.#rowLimit;

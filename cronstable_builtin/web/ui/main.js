@@ -1,7 +1,7 @@
 // The entry point: routing, the page header, job actions and keyboard shortcuts.
 
 import { JobActions } from "./actions.js";
-import { formatAddress, parseAddress, setOptions } from "./address.js";
+import { formatAddress, parseAddress, setOptions, takeToken } from "./address.js";
 import { Api } from "./api.js";
 import { RunsView } from "./audit/runs.js";
 import { TimelineView } from "./audit/timeline.js";
@@ -87,6 +87,7 @@ function chooseTag(tag) {
 }
 
 function route() {
+  if (signInByLink()) return location.reload(); // a link was pasted into the open page
   const { path, options } = parseAddress();
   const [, place, , job, tab, run] = path.split("/");
   const name = place === "fleet" ? "cluster" : place; // the table of jobs by nodes is a part of that view
@@ -246,6 +247,10 @@ function collectBanners() {
   if ([...banners.values()].every(({ tone }) => tone === "warn") && summary?.runs?.note) {
     banners.set("runs", { tone: "warn", body: [h("b", {}, "Incomplete view: "), `${summary.runs.note}.`] });
   }
+  if (model.rights.seesOnlyState) {
+    const heading = h("b", {}, "Commands, output and buttons are hidden. ");
+    banners.set("rights", { tone: "warn", body: [heading, `${capitalize(model.rights.caller.refusal.error)}.`] });
+  }
   return banners;
 }
 
@@ -319,7 +324,8 @@ function applyTheme(next = localStorage.getItem("cronstable-theme") ?? "auto") {
 function drawAccess() {
   const { rights, locked } = model;
   const isSignedIn = !locked && rights.caller?.authenticated;
-  const isNeeded = rights.caller ? rights.caller.authenticated || !rights.caller.allScopes : api.token !== null;
+  const lacksRights = rights.maySignIn && !rights.caller.allScopes;
+  const isNeeded = rights.caller ? rights.caller.authenticated || lacksRights : api.token !== null;
   getElement("access").hidden = !isNeeded;
   setText(getElement("access"), isSignedIn ? rights.name : "sign in");
   getElement("access").title = isSignedIn ? `Signed in as ${rights.name}. ${rights.describe()}` : "enter a token";
@@ -351,6 +357,13 @@ async function promptForToken(refusal = null) {
   // A reload drops all that the last token has shown.
   if (answer === "sign out" || model.rights.caller || model.version) location.reload();
   else await model.start();
+}
+
+/** Keep the token of a sign-in link, and return true if the address had one. */
+function signInByLink() {
+  const token = takeToken();
+  if (token) api.keepToken(token, api.isRemembered && token === api.token);
+  return token !== null;
 }
 
 // -- event listeners --
@@ -456,5 +469,6 @@ setInterval(() => {
   drawer.tick();
   views[current]?.tick?.();
 }, 1000);
+signInByLink();
 route();
 model.start();

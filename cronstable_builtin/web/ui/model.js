@@ -72,7 +72,7 @@ export class Model extends EventTarget {
   constructor(api) {
     super();
     this.#api = api;
-    this.errorLines = new ErrorLines(api, () => this.#notify("error line"));
+    this.errorLines = new ErrorLines(this, api, () => this.#notify("error line"));
     api.addEventListener("unauthorized", () => this.#lock());
   }
 

@@ -11,7 +11,11 @@ export class Rights {
     this.mayProtect = this.mayControl && !caller.jobs;
     this.mayStart = this.mayControl || has("start");
     /** It is true while the caller is unknown, so that a failing GET /whoami does not hide the jobs. */
-    this.mayView = caller === null || this.mayControl || has("view");
+    this.mayView = caller === null || this.mayControl || has("view") || has("state");
+    /** Whether the node hides commands and output, and shows only the state. */
+    this.seesOnlyState = has("state");
+    /** Whether a token would give more rights. */
+    this.maySignIn = this.isAnonymous && caller.refusal?.code !== "no-tokens";
     /** The name under which the node records the caller's actions. */
     this.name = caller?.user ? `${caller.user} via ${caller.label}` : caller?.label;
     /** The names and patterns to which the token is limited, as text, or null. */
@@ -21,7 +25,8 @@ export class Rights {
   /** The reason why a missing right is missing. */
   get refusal() {
     if (this.caller === null) return "your permissions are still loading";
-    if (this.isAnonymous) return "sign in to run or repair jobs";
+    if (this.maySignIn) return "sign in to run or repair jobs";
+    if (this.isAnonymous) return "only a caller on the node's machine may run or repair jobs";
     return this.mayStart ? "your token may only start jobs" : "your token is read-only";
   }
 

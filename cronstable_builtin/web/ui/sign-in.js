@@ -19,8 +19,8 @@ export function renderObstacle({ locked, rights, contact }, signIn) {
 }
 
 /** Return what takes the place of a job's buttons. */
-export function renderRefusal({ isAnonymous, refusal }, signIn) {
-  return isAnonymous ? renderButton(null, capitalize(refusal), signIn) : renderHint(`${capitalize(refusal)}.`);
+export function renderRefusal({ maySignIn, refusal }, signIn) {
+  return maySignIn ? renderButton(null, capitalize(refusal), signIn) : renderHint(`${capitalize(refusal)}.`);
 }
 
 /** Say who is signed in, if a proxy adds the token. */

@@ -386,8 +386,9 @@ export class JobsView {
     element.classList.toggle("held", job.state === "waiting");
     state.firstChild.hidden = !this.#model.rights.mayControl;
     setChildren(state.lastChild, renderChip(job.state));
-    name.title = [job.name, job.description, job.command].filter(Boolean).join("\n");
-    const purpose = job.description || h("code", {}, job.command);
+    const command = this.#model.rights.seesOnlyState ? null : job.command;
+    name.title = [job.name, job.description, command].filter(Boolean).join("\n");
+    const purpose = job.description || h("code", {}, command);
     setChildren(name.children[1], renderRowTags(job, this.#actions.chooseTag), purpose);
     setChildren(name.children[2], renderBadges(job));
     const zone = job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : "";

@@ -18,8 +18,8 @@ from tests.gossip import Gossip
 class Answer(asyncio.Transport):
     """What the server has sent so far."""
 
-    def __init__(self, connection):
-        super().__init__()
+    def __init__(self, connection, peer):
+        super().__init__({"peername": (peer, 50_000)})
         self.raw, self.is_over, self._connection, self._ended = b"", False, connection, anyio.Event()
 
     def write(self, data):
@@ -55,6 +55,7 @@ class Web:
     def __init__(self, *jobs, tokens, **keys):
         super().__init__(*jobs, **keys)
         self.tokens, self._servers = tokens, {}
+        self.web = {}  # further keys of the section
 
     @asynccontextmanager
     async def running(self):
@@ -70,17 +71,17 @@ class Web:
 
     def load(self, hostname):
         tokens = [{"label": each, "fromFile": str(self.directory / each), **self.tokens[each]} for each in self.tokens]
-        self.sections["web"] = {"listen": ["http://127.0.0.1:1"], "nodeHistory": False, "authTokens": tokens}
+        self.sections["web"] = {"listen": ["http://127.0.0.1:1"], "nodeHistory": False, "authTokens": tokens} | self.web
         return super().load(hostname)
 
-    async def ask(self, node, token, path, body=None, headers=(), wait=40):
+    async def ask(self, node, token, path, body=None, headers=(), wait=40, peer="127.0.0.1"):
         """Send a GET, or a POST of ``body``. A stream is returned after ``wait`` seconds, and goes on."""
         content = b"" if body is None else json.dumps(body).encode()
         lines = [f"{'GET' if body is None else 'POST'} {path} HTTP/1.0", f"Content-Length: {len(content)}"]
         lines += [*([f"Authorization: Bearer {token}"] if token else []), *headers]
         with node._own_context():
             connection = Connection(self._servers[node.host], logging.root, lambda: False, lambda: None)
-            connection.connection_made(answer := Answer(connection))
+            connection.connection_made(answer := Answer(connection, peer))
             connection.data_received("\r\n".join([*lines, "", ""]).encode() + content)
         with anyio.move_on_after(wait):
             await answer._ended.wait()

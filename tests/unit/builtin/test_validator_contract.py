@@ -12,7 +12,7 @@ state:
 """
 OPEN_WEB = """
 web:
-  listen: ["http://127.0.0.1:8080"]  # problem: there is no token
+  listen: ["http://127.0.0.1:8080"]
   socketMode: "0660"  # problem: has no effect
 """
 

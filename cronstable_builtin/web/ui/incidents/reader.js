@@ -7,6 +7,7 @@ import { createIncident, groupIncidents } from "./facts.js";
 export const READ_AT_FIRST = 100; // each incident costs a request
 const DRAW_DELAY_MS = 250;
 const SETTLED_MS = 300_000; // the missing output of an older run is asked for only this often
+const HIDDEN_OUTPUT = { lines: [], problem: "it is hidden without a token" };
 
 export class IncidentReader {
   #model;
@@ -24,11 +25,13 @@ export class IncidentReader {
    *
    * Missing output is read while the element `view` is on the page, and `redraw` is called as it arrives. */
   listGroups(view, redraw, limit = READ_AT_FIRST) {
+    const { seesOnlyState } = this.#model.rights;
+    const findOutput = (job) => (seesOnlyState ? HIDDEN_OUTPUT : this.#outputs.get(job.name));
     const incidents = this.#model.incidents
-      .map((job) => createIncident(job, this.#model.listUndone(job), this.#outputs.get(job.name)))
+      .map((job) => createIncident(job, this.#model.listUndone(job), findOutput(job)))
       .sort((a, b) => Date.parse(b.since) - Date.parse(a.since))
       .slice(0, limit);
-    this.#read(incidents, view, redraw);
+    if (!seesOnlyState) this.#read(incidents, view, redraw);
     return groupIncidents(incidents).sort((a, b) => b.length - a.length);
   }
 

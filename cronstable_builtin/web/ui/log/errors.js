@@ -10,20 +10,22 @@ const MAX_KEPT_RUNS = 100;
 
 /** The error lines of the runs on screen. It reads one at a time, as browsers allow only six connections per host. */
 export class ErrorLines {
+  #model;
   #api;
   #onLoad;
   #byRun = new Map();
   #isBusy = false;
 
   /** `onLoad` must redraw the page, which then asks for the next missing line. */
-  constructor(api, onLoad) {
+  constructor(model, api, onLoad) {
+    this.#model = model;
     this.#api = api;
     this.#onLoad = onLoad;
   }
 
   /** Return the element for the error line of a finished run, or null while none is known. */
   render(name, run) {
-    if (!run) return null;
+    if (!run || this.#model.rights.seesOnlyState) return null;
     const { error, retryAt = 0 } = this.#byRun.get(run) ?? {};
     if (!this.#isBusy && now() >= retryAt) this.#load(name, run);
     return error ? renderError(error) : null;

@@ -182,8 +182,8 @@ def test_tokens_and_labels_are_distinct_and_anonymous_is_reserved() -> None:
     assert "reserved" in problems(authTokens=reserved)[0].message
 
 
-def test_anonymous_scopes_need_a_token() -> None:
-    assert problems(anonymousScopes=["view"])[0].path == ("anonymousScopes",)
+def test_anonymous_scopes_need_no_token() -> None:
+    assert parse({"listen": HTTP, "anonymousScopes": ["control"]}).anonymous == {"view", "control"}
 
 
 def test_all_mistakes_are_reported_at_once() -> None:
@@ -260,7 +260,7 @@ def test_the_schema_accepts_every_documented_key_and_its_own_examples() -> None:
         {},
         {"listen": []},
         {"listen": HTTP, "port": 1},
-        {"listen": HTTP, "anonymousScopes": ["control"]},
+        {"listen": HTTP, "anonymousScopes": ["start"]},
         {"listen": HTTP, "authTokens": [{"value": "x", "scopes": ["root"]}]},
         {"listen": HTTP, "authTokens": [{"value": "x", "scopes": []}]},
         {"listen": HTTP, "authTokens": [{"value": "x"}]},
@@ -327,11 +327,7 @@ def test_the_public_url_is_a_trusted_origin(url: str) -> None:
 @pytest.mark.parametrize(
     ("section", "key"),
     [
-        ({"listen": HTTP}, "listen"),
-        ({"listen": HTTPS, "tls": TLS, "authTokens": []}, "listen"),
-        ({"listen": HTTPS + HTTP, "tls": {**TLS, "clientCa": "/ca.pem"}}, "listen"),
-        ({"listen": HTTPS, "tls": {**TLS, "clientCa": "/ca.pem"}}, None),
-        ({"listen": ["unix:///run/c.sock"]}, None),
+        ({"listen": HTTP}, None),
         ({"listen": HTTP, "authToken": {"value": "x"}, "metrics": {"public": True}}, None),
         ({"listen": HTTP, "authTokens": [TEAM], "metrics": {"public": True}}, "metrics"),
     ],
