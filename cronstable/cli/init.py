@@ -8,6 +8,7 @@ import shlex
 import socket
 import sys
 from typing import Final
+from urllib.parse import quote
 
 import click
 
@@ -98,7 +99,6 @@ _WEB: Final = f"""
 web:
   listen: ["http://127.0.0.1:{{}}"]
   authTokens: [{{{{fromFile: {TOKEN_FILE_NAME}, scopes: [control], label: admin}}}}]
-  anonymousScopes: [view]       # every user of this machine may look; remove this to ask for the token
 """
 
 _SERVICE_WEB: Final = """
@@ -147,6 +147,16 @@ def _quote_path(path: str) -> str:
     return json.dumps(path.replace("$", "$$"), ensure_ascii=False)
 
 
+def _build_link(port: int, token_file: str) -> str:
+    """Return the dashboard's address with the token after the ``#``. A browser sends that part to no server."""
+    address = f"http://127.0.0.1:{port}/"
+    try:
+        with open(token_file, "rb") as file:
+            return f"{address}#token={quote(file.read().strip(), safe='')}"
+    except OSError:
+        return address  # The file was there before, and the daemon will say why it cannot be read.
+
+
 def _is_free(port: int) -> bool:
     try:
         socket.create_server(("127.0.0.1", port)).close()
@@ -164,9 +174,9 @@ def init_command(directory: str) -> int:
     cronstable init ~/jobs
     cronstable init /etc/cronstable.d
 
-    The daemon then keeps its history and its logs in DIRECTORY, and serves the dashboard on 127.0.0.1. Starting and
-    pausing jobs needs the token in DIRECTORY, which only you can read. In /etc/cronstable.d, the file uses the
-    directories of the systemd service and a Unix socket instead.
+    The daemon then keeps its history and its logs in DIRECTORY, and serves the dashboard on 127.0.0.1. It shows
+    nothing without the token in DIRECTORY, which only you can read. The printed link signs in with that token. In
+    /etc/cronstable.d, the file uses the directories of the systemd service and a Unix socket instead.
     """
     is_service = os.path.abspath(directory) == DEFAULT_CONFIG
     port = None if is_service else next(filter(_is_free, PORTS), PORTS[0])
@@ -189,8 +199,9 @@ def init_command(directory: str) -> int:
     print(f"start the daemon:          {'systemctl start cronstable' if is_service else f'cronstable{option}'}")
     print(f"then, in another terminal: cronstable status{option}")
     if port is not None:
-        token = os.path.join(directory, TOKEN_FILE_NAME)
-        print(f"dashboard:                 http://127.0.0.1:{port}/ (its buttons need the token in {token})")
+        token_file = os.path.join(directory, TOKEN_FILE_NAME)
+        print(f"dashboard:                 {_build_link(port, token_file)}")
+        print(f"the link signs you in with the token in {token_file}, so keep it to yourself")
     if not has_store:
         missing = plugins.explain_missing(STATE_STORE, "filesystem")
         print(f"the history is lost at each restart until you uncomment `state`; {missing}")

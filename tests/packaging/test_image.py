@@ -61,6 +61,9 @@ def test_the_install_steps_give_a_healthy_daemon(shell, tmp_path, free_ports, ar
     assert run(f"{check} 2>/dev/null || echo $?") == "1\n"
     (configure,) = read_blocks("docs/install/one-machine.md")["Configure"]
     run(configure if "cronstable-fs" in expected else re.sub(r"state: .*\n", "", configure))
+    # The guide's next block needs Docker to write the token.
+    run("export CRONSTABLE_TOKEN_FILE=/var/lib/cronstable/token")
+    run('mkdir -p "$(dirname "$CRONSTABLE_TOKEN_FILE")" && echo sesame > "$CRONSTABLE_TOKEN_FILE"')
     run(f"{read_command('ENTRYPOINT')} {read_command('CMD')} &")
     run(f"{check} --wait 60; cronstable run hello --wait")
 

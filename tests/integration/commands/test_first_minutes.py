@@ -39,7 +39,8 @@ def test_the_starter_has_status_history_and_a_dashboard_and_keeps_control_to_its
 
     said = output("cronstable init 'my $jobs'")
     start, status = re.findall(r": +(cronstable .*)", said)
-    option, url = start.removeprefix("cronstable "), re.search(r"http://\S+", said)[0]
+    option = start.removeprefix("cronstable ")
+    url, token = re.search(r"(http://\S+)#token=(\w+)", said).groups()
     assert (tmp_path / "my $jobs" / "cronstable.token").stat().st_mode & 0o777 == 0o600
     (tmp_path / "old").write_text("old")
     for earlier in (0, 1):
@@ -51,12 +52,13 @@ def test_the_starter_has_status_history_and_a_dashboard_and_keeps_control_to_its
             runs = json.loads(output(f"cronstable runs hello --json {option}"))["runs"]
             assert [run["started_by"] for run in runs if run["trigger"] == "manual"] == ["admin"] * (1 + earlier)
             assert "the token in old was refused" in output(f"cronstable run hello --token-file old {option}", 1)
-            with OPENER.open(f"{url}jobs") as page:
+            with OPENER.open(urllib.request.Request(f"{url}jobs", headers={"X-Cronstable-Token": token})) as page:
                 assert page.status == 200
-            with pytest.raises(urllib.error.HTTPError) as refusal:
-                OPENER.open(f"{url}jobs/hello/start", b"")
-            with refusal.value as answer:
-                assert answer.status in (401, 403)
+            for path, body in (("jobs", None), ("jobs/hello/logs/text", None), ("jobs/hello/start", b"")):
+                with pytest.raises(urllib.error.HTTPError) as refusal:
+                    OPENER.open(f"{url}{path}", body)
+                with refusal.value as answer:
+                    assert answer.status == 401
         finally:
             daemon.send_signal(signal.SIGTERM)
             log = daemon.communicate(timeout=60)[0]
