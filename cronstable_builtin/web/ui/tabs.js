@@ -307,7 +307,7 @@ export function renderJobDetails(job, keys) {
 }
 
 function describeOverlap(job, policy) {
-  const scope = job.concurrencyScope === "cluster" ? ", in the whole cluster" : job.runs_source ? ", on each node" : "";
+  const scope = job.concurrencyScope === "cluster" ? ", with a lock for the whole cluster" : "";
   return `${policy}: ${OVERLAP_POLICIES[policy]}${policy === "Allow" ? "" : scope}`;
 }
 

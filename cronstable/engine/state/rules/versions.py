@@ -33,6 +33,7 @@ MAX_JOBS: Final = 10_000
 MAX_BYTES: Final = 900 * 1024
 WORK_KEYS: Final = ("command", "workingDirectory", "user", "onNodes", "environment", "env_file", "params")
 """The keys that ``_identify_work`` covers, besides the section of a runner. Of ``params``, only the defaults count."""
+_FIELDS_OF_2_10: Final = 13
 _NO_SCHEDULE: Final = Schedule.parse("@manual", job_name="", zone=UTC)
 
 
@@ -272,7 +273,9 @@ def shorten(versions: Sequence[JobVersion]) -> list[JobVersion]:
             former_counts[name] += 1
             if former_counts[name] > MAX_FORMER_VERSIONS:
                 continue
-        room -= len(json.dumps(to_builtins(each)))
+        # Nodes of 2.10 must keep the same versions, so their fields decide. The other two fit into the blanks that
+        # this count includes, and the room between `MAX_BYTES` and the limit of a record.
+        room -= len(json.dumps(to_builtins(each)[:_FIELDS_OF_2_10]))
         if room < 0:
             break
         kept.append(each)
