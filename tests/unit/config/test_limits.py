@@ -44,7 +44,7 @@ def test_includes_at_the_limit_load(load_files):
 
 
 def test_many_advisories_do_not_refuse_a_file(load_files):
-    result = load_files({"crontab": "@daily ./a\n" * 1100}, path="crontab")
+    result = load_files({"crontab": "@daily date +%F\n" * 1100}, path="crontab")
     assert (len(result.config.jobs), len(result.findings)) == (1100, MAX_FINDINGS + 1)
 
 

@@ -26,7 +26,7 @@ _DEFAULTS: Final = {
 }
 _HEAD: Final = """\
 # Disable the timers before you load this file, or both will run.
-# A job without `user` runs as the daemon's user. onMissed needs a state store or a claim log.
+# A job without `user` runs as the daemon's user.
 # In a cluster, each job runs on one node. For work on a certain machine, see clusterPolicy and onNodes.
 """
 

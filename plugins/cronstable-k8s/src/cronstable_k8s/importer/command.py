@@ -17,7 +17,7 @@ MAX_BYTES: Final = 64 << 20
 _DEFAULTS: Final = {"onMissed": "run-once", "captureStdout": True}
 _HEAD: Final = """\
 # Suspend the CronJobs before you load this file, or both will run.
-# Schedules without a timezone use UTC. onMissed needs a state store or a claim log.
+# Schedules without a timezone use UTC.
 # As in Kubernetes, a pod that cannot start waits without a limit. Remove startTimeout to fail it after 300 s.
 """
 
