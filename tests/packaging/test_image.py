@@ -60,12 +60,15 @@ def test_the_install_steps_give_a_healthy_daemon(shell, tmp_path, free_ports, ar
     check = json.loads(*find_steps(FINAL, "HEALTHCHECK .* CMD"))[-1].rpartition("exec ")[2]
     assert run(f"{check} 2>/dev/null || echo $?") == "1\n"
     (configure,) = read_blocks("docs/install/one-machine.md")["Configure"]
-    run(configure if "cronstable-fs" in expected else re.sub(r"state: .*\n", "", configure))
+    run(configure)
+    run("echo 'jobs: [{name: typo, command: x, schedule: never}]' > cronstable.d/typo.yaml")
+    assert run(f"cronstable --validate-config {read_command('CMD')} 2>/dev/null || echo $?") == "1\n"
     # The guide's next block needs Docker to write the token.
     run("export CRONSTABLE_TOKEN_FILE=/var/lib/cronstable/token")
     run('mkdir -p "$(dirname "$CRONSTABLE_TOKEN_FILE")" && echo sesame > "$CRONSTABLE_TOKEN_FILE"')
     run(f"{read_command('ENTRYPOINT')} {read_command('CMD')} &")
     run(f"{check} --wait 60; cronstable run hello --wait")
+    assert ("state store: " in run("cronstable status || true")) == ("cronstable-fs" in expected)
 
 
 def test_an_unknown_plugin_fails_the_build(shell, tmp_path):

@@ -103,6 +103,10 @@ def test_the_two_pages_work_one_after_the_other(docker, shell, tmp_path):
     guide = read_blocks("docs/install/one-machine.md")
     shell.run(*guide["Build"], *guide["Configure"], *guide["Run"])
     assert "hello: ok" in shell.run("docker exec cronstable cronstable run hello --wait")
+    inside = "docker exec cronstable cronstable"
+    shell.run(f"{inside} pause hello --for 1h", "docker restart cronstable", f"{inside} health --wait 30")
+    assert "1 paused" in shell.run(f"{inside} status || true")
+    assert "/var/lib/cronstable/state/default" in shell.run(f"{inside} state info")
 
     page = (REPO / "docs/jobs/docker.md").read_text()
     (tmp_path / "shop/cronstable.d").mkdir(parents=True)
