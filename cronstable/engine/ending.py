@@ -34,6 +34,8 @@ class RunEnding:
         """End a run that this daemon has started or adopted."""
         step = partial(self._run_step, job, record)
         step("store the row", partial(self._recorder.add_row, record))
+        if record.shown_stdout:
+            record = replace(record, shown_stdout=None)  # Only the history keeps it, for `logs`.
         will_retry = bool(step("plan the retry", partial(self._retries.plan, job, record)))
         step("report the result", partial(self._reporter.report_result, job, record, will_retry=will_retry))
         # The outbox delays this until a crash would lose neither the row nor a report.

@@ -297,7 +297,11 @@ _OUTPUT: Final = (
     JobKey(
         "captureStdout",
         InId.ALWAYS,
-        _flag("Keep standard output for reports and the run's record. A `logs` section makes this the default."),
+        {
+            "type": "boolean",
+            "description": "With true, stdout also gets a prefix, and goes into reports and the archive. With false, "
+            "the daemon does not read it, as for binary output. A `logs` section makes true the default.",
+        },
         default=False,
         field="capture_stdout",
     ),

@@ -24,6 +24,19 @@ _SHORTENED: Final = re.compile(r"\[\.{4} [0-9]+ (lines|characters) discarded \.{
 _CUT_NOTICE: Final = re.compile(r"\[\.\.\. [0-9]{1,20} bytes cut \.\.\.\]\n")
 
 
+def only_shows_stdout(options: JobOptions) -> bool:
+    """Return True if the job's stdout is masked, searched and shown by ``logs``, but is neither reported nor archived.
+
+    That is the default. A written ``captureStdout``, a log store or a runner's own default replaces it.
+    """
+    return options.is_stdout_implied and not options.capture_stdout
+
+
+def reads_stdout(options: JobOptions) -> bool:
+    """Return True unless the job has ``captureStdout: false``."""
+    return options.capture_stdout or options.is_stdout_implied
+
+
 def needs_raw_output(options: JobOptions) -> bool:
     """Return True if the job's archive or one of its reporters takes unmasked output."""
     if options.archive_output and not options.redact_archived_secrets:
@@ -40,13 +53,14 @@ def needs_raw_output(options: JobOptions) -> bool:
 def explain_missing_output(options: JobOptions, *, is_empty: bool) -> str | None:
     """Name the keys that keep output out of a job's records, or return None. ``is_empty``: a record has no lines."""
     reasons = []
-    if not options.capture_stdout and options.from_crontab:
-        reasons.append("stdout is not kept (captureStdout); add CRONSTABLE_CAPTURE_STDOUT=1 at the end of the crontab")
-    elif not options.capture_stdout:
-        reasons.append("stdout is not kept; set `captureStdout: true`")
+    if not reads_stdout(options):
+        key = "CRONSTABLE_CAPTURE_STDOUT=0" if options.from_crontab else "`captureStdout: false`"
+        reasons.append(f"stdout is not kept; remove {key}")
+    elif options.archive_output and only_shows_stdout(options):
+        reasons.append("stdout is not archived; set `captureStdout: true`")
     if not options.capture_stderr:
         reasons.append("stderr is not kept; set `captureStderr: true`")
-    if is_empty and not options.save_limit and (options.capture_stdout or options.capture_stderr):
+    if is_empty and not options.save_limit and (reads_stdout(options) or options.capture_stderr):
         reasons.append("no lines are saved with `saveLimit: 0`; raise it")
     return ". ".join(reasons) or None
 
@@ -95,13 +109,31 @@ def choose_output(record: RunRecord, *, is_masked: bool) -> RunRecord:
 
 def measure_output(record: RunRecord) -> int:
     """Return the bytes of memory that a record's output takes. A character takes one to four."""
-    texts = (record.stdout, record.stderr, *dict(record.raw_output).values())
+    texts = (record.stdout, record.shown_stdout, record.stderr, *dict(record.raw_output).values())
     return sum(text.__sizeof__() for text in texts if text and text is not DISCARDED)
 
 
 def discard_output(record: RunRecord) -> RunRecord:
     """Return the record with a notice in place of each stream that has output."""
-    return replace(record, stdout=record.stdout and DISCARDED, stderr=record.stderr and DISCARDED, raw_output=())
+    return replace(
+        record,
+        stdout=record.stdout and DISCARDED,
+        shown_stdout=record.shown_stdout and DISCARDED,
+        stderr=record.stderr and DISCARDED,
+        raw_output=(),
+    )
+
+
+def strip_output(record: RunRecord) -> RunRecord:
+    """Return the record without its output."""
+    if record.stdout is None and record.shown_stdout is None and record.stderr is None:
+        return record
+    return replace(record, stdout=None, shown_stdout=None, stderr=None, raw_output=())
+
+
+def restore_shown_stdout(record: RunRecord) -> RunRecord:
+    """Return the record with all the output that ``logs`` shows."""
+    return record if record.shown_stdout is None else replace(record, stdout=record.shown_stdout)
 
 
 def truncate_output(text: str | None) -> tuple[str | None, bool]:
@@ -122,11 +154,11 @@ def truncate_output(text: str | None) -> tuple[str | None, bool]:
 
 
 def shorten_output(record: RunRecord) -> RunRecord:
-    """Return the record with only the end of each stream."""
+    """Return the record with only the end of each stream that a report gets."""
     stdout, _ = truncate_output(record.stdout)
     stderr, _ = truncate_output(record.stderr)
     raw = tuple((stream, truncate_output(text)[0] or "") for stream, text in record.raw_output)
-    return replace(record, stdout=stdout, stderr=stderr, raw_output=raw)
+    return replace(record, stdout=stdout, shown_stdout=None, stderr=stderr, raw_output=raw)
 
 
 def fit_into_queue(record: RunRecord, waiting: Iterable[RunRecord]) -> RunRecord:

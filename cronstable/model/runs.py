@@ -221,7 +221,9 @@ class RunRecord:
     ``is_silent``: the run wrote to no captured stream, so it has no log. An old row may not say that.
     ``former_name``: the name under which the row was recorded, if its job has been renamed since.
     ``error_line``: a failed run's first line with a text of ``failsWhen.outputContains``, with secrets masked.
+    Without such a line, it is the error line if that is in ``shown_stdout``.
     ``skip_cause``: the code that an admission rule has given to ``Admission.skip``, if any.
+    ``shown_stdout``: the saved stdout of a job that does not capture it. It is only for ``logs``, so do not send it.
     """
 
     key: RunKey
@@ -250,6 +252,7 @@ class RunRecord:
     former_name: str | None = field(default=None, compare=False, repr=False)
     error_line: str | None = field(default=None, compare=False, repr=False)
     skip_cause: str | None = field(default=None, compare=False, repr=False)
+    shown_stdout: str | None = field(default=None, compare=False, repr=False)
 
     @property
     def kind(self) -> RowKind:

@@ -20,6 +20,7 @@ from cronstable.model.cluster_runs import MIN_STUCK_SECONDS, STUCK_FACTOR
 from cronstable.model.decision import STUCK
 from cronstable.model.job import Job
 from cronstable.model.log_fields import about_run
+from cronstable.model.output import reads_stdout
 from cronstable.model.printable import format_count, format_names
 from cronstable.model.rows import make_skipped_row
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
@@ -130,6 +131,6 @@ class StreamWatch(StreamAdviser):
 def _inherits(active: ActiveRun, name: Stream, since: float) -> bool:
     """Return True if a run's command has the stream itself. One that started after ``since`` got a pipe instead."""
     options = active.job.options
-    is_captured = options.capture_stdout if name == "stdout" else options.capture_stderr
+    is_captured = reads_stdout(options) if name == "stdout" else options.capture_stderr
     has_pipe = is_captured or bool(options.secret_params)
     return not has_pipe and active.job.runner is None and active.run is not None and active.run.started_at <= since

@@ -282,7 +282,7 @@ class _RunPrinter(Struct, kw_only=True):
 def logs_command(**arguments: Any) -> None:
     """Show the output of the active or most recent run of JOB, on whichever node it ran.
 
-    Only captured output (captureStdout, captureStderr) is available, and a section `logs` keeps all of it. The job's
+    The node keeps the start and the end of the output in memory, and a section `logs` keeps all of it. The job's
     stderr goes to stderr, unless you give -o FILE or -o -. With -f, the command reconnects if needed and continues
     with later runs until Ctrl-C. Times are in the job's time zone on a terminal, and otherwise in UTC.
 

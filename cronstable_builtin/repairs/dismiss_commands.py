@@ -11,6 +11,7 @@ from msgspec import Struct
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.retry.lookup import RetryLookup
 from cronstable.model.account import Series
+from cronstable.model.output import strip_output
 from cronstable.model.runs import MAX_LABEL
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import CommandOutcome, DismissOccurrences, Done, Refused, Rerun
@@ -104,5 +105,5 @@ def _drop_output(series: Series | None) -> Series | None:
     """The output of a run is large, and may have secrets."""
     if series is None:
         return None
-    row = series.row and replace(series.row, stdout=None, stderr=None, raw_output=(), resources=None)
+    row = series.row and replace(strip_output(series.row), resources=None)
     return replace(series, row=row, blocked_by=_drop_output(series.blocked_by), left_out_with=None)

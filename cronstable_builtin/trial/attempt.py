@@ -32,6 +32,7 @@ from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.model.job import MASK, Job
 from cronstable.model.job_names import JobNames
+from cronstable.model.output import reads_stdout
 from cronstable.model.redaction import is_secret_variable
 from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger
@@ -198,5 +199,5 @@ def _capture_all(job: Job) -> Job:
 
 def _list_uncaptured(job: Job) -> frozenset[str]:
     """Return the streams that a daemon would not capture, and so would not judge."""
-    is_captured = {"stdout": job.options.capture_stdout, "stderr": job.options.capture_stderr}
+    is_captured = {"stdout": reads_stdout(job.options), "stderr": job.options.capture_stderr}
     return frozenset(stream for stream in is_captured if not is_captured[stream])

@@ -235,7 +235,7 @@ def _make_run_tools(parts: Components, deps: Dependencies) -> RunTools:
         streams=deps.streams,
         on_stuck=parts.active_runs.set_stuck,
         render_uncaptured=format_json_lines if deps.is_log_json else None,
-        relay_tasks=parts.tasks if deps.is_log_json else None,
+        relay_tasks=parts.tasks,
     )
 
 

@@ -24,6 +24,7 @@ class LineBatch(Struct, frozen=True):
     ``prefix`` is the formatted ``streamPrefix``. ``first`` is the first line's number, counted from 1 over both
     streams. ``at`` is the wall time. Lines are batched because a job may write millions.
     ``is_private``: the lines may hold secrets, so only the daemon's own stdout gets them.
+    ``is_printed``: the daemon's own stdout gets the lines from the sink.
     """
 
     key: RunKey
@@ -33,6 +34,7 @@ class LineBatch(Struct, frozen=True):
     texts: Sequence[str]
     at: float
     is_private: bool = False
+    is_printed: bool = True
 
     def lines(self, last: int | None = None) -> Iterator[Line]:
         """Yield the numbered lines, or only the ``last`` so many."""

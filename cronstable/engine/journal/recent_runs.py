@@ -118,7 +118,7 @@ class RecentRuns:
             day = self._days.get(job) or Day(self._counted_since)
             self._days[job] = day.counting(counted, now)
             self._days_view = None
-        if record.stdout or record.stderr or job in self._output_bytes:
+        if measure_output(record) or job in self._output_bytes:
             self._limit_output(job)
 
     def merge(self, job: str, rows: Sequence[RunRecord]) -> None:

@@ -144,7 +144,7 @@ class ProcessAdopter:
         limit = request.job.options.execution_timeout
         group = _PolledGroup(self._table, process, clock)
         runner = _SurvivorRunner(request, group, clock, self._log, self._on_stuck)
-        supervisor = RunSupervisor(runner, request, clock, self._sink, self._secrets, self._log)
+        supervisor = RunSupervisor(runner, request, clock, self._sink, self._secrets.open(request), self._log)
         with self._following[run_id] as scope:
             await supervisor.follow("", None if limit is None else started_at + limit - clock.now().wall)
         del self._following[run_id]

@@ -9,7 +9,8 @@ from typing import Final
 import anyio
 
 from cronstable.model.clock import Seconds
-from cronstable.model.output import shorten_output
+from cronstable.model.job import Job
+from cronstable.model.output import only_shows_stdout, shorten_output
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.cluster_runs import read_last_output
 from cronstable.plugin.contract.host import Host
@@ -18,7 +19,7 @@ READ_TIMEOUT: Final[Seconds] = 40.0
 """An idle node can take half a minute to answer."""
 
 
-async def add_output(host: Host, record: RunRecord) -> RunRecord:
+async def add_output(host: Host, job: Job, record: RunRecord) -> RunRecord:
     """Return a failed run with the end of its output, if a node or a store still has it."""
     is_failed_run = record.outcome is Outcome.FAILURE and bool(record.key.run_id)  # A breach has no run.
     is_wanted = is_failed_run and record.stdout is None and record.stderr is None
@@ -27,5 +28,7 @@ async def add_output(host: Host, record: RunRecord) -> RunRecord:
     with anyio.move_on_after(READ_TIMEOUT), suppress(OSError):
         log = await logs.open(record.key.job, record.key.run_id, record.node)
         stdout, stderr = await read_last_output(log)
+        if only_shows_stdout(job.options):
+            stdout = None  # The row has the error line.
         return shorten_output(replace(record, stdout=stdout, stderr=stderr))
     return record

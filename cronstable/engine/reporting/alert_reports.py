@@ -77,7 +77,7 @@ class AlertComposer:
             given_up = None if is_edit_row(record) else self._find_given_up(job, incident, dismissals)
             record = given_up or record
         elif record is not latest:
-            record = await add_output(self._host, record)
+            record = await add_output(self._host, job, record)
         alert = Alert(
             incident.kind,
             incident.streak,

@@ -150,7 +150,8 @@ class HookIncidents:
 
         async def send(before: Incident | None, after: Incident | None) -> None:
             for report in due:
-                with_output = dataclasses.replace(report, record=await add_output(self._host, report.record))
+                record = await add_output(self._host, report.job, report.record)
+                with_output = dataclasses.replace(report, record=record)
                 self._reports.send_to(with_output, self._reports.list_mutable(job, report.event))
 
         self._queue.submit(self._name(job), change, send)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -27,6 +26,7 @@ from cronstable.engine.state.rules.result_entries import REPORT, ROW, Recipient
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Json
+from cronstable.model.output import strip_output
 from cronstable.model.runs import Outcome, RunRecord, Trigger
 from cronstable.system.wakeup import EventWakeup
 
@@ -204,8 +204,7 @@ class Outbox(RunObserver):
             return self._pending[name]
         if len(self._pending) >= MAX_PENDING:
             return None
-        if record.stdout or record.stderr:
-            record = replace(record, stdout=None, stderr=None, raw_output=())
+        record = strip_output(record)
         is_due = self._loaded.stopping or (self._state.configured and not self._state.is_open)
         due_at = AT_ONCE if is_due else self._clock.now().boot + SAVE_DELAY
         result = self._pending[name] = _PendingResult(name, record, due_at, len(self._recent))

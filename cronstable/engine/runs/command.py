@@ -20,13 +20,14 @@ from cronstable.engine.journal.capture import LineBatch, LineSink
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, RunRequest
 from cronstable.engine.runs.helper_starts import HelperStartLimiter
 from cronstable.engine.runs.line_relay import LineRelay
-from cronstable.engine.runs.masking import MaskedRelay, SecretReader
+from cronstable.engine.runs.masking import MaskedRelay, RunMask, SecretReader
 from cronstable.engine.runs.prepare import add_date, needs_lookups, prepare, select_inherited
 from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner, OnStuck
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.log_fields import about_run
+from cronstable.model.output import only_shows_stdout
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads
@@ -96,9 +97,10 @@ async def run_command(
     def report_start(pid: int, at: float) -> None:
         on_started(LiveRun(request.key, pid, at))
 
-    runner = CommandRunner(request, tools, before_spawn, report_start)
+    mask = tools.secrets.open(request)
+    runner = CommandRunner(request, tools, mask, before_spawn, report_start)
     supervisor = RunSupervisor(
-        runner, request, tools.clock, tools.sink, tools.secrets, tools.log, cancel_nowait=runner.cancel_nowait
+        runner, request, tools.clock, tools.sink, mask, tools.log, cancel_nowait=runner.cancel_nowait
     )
     try:
         handle = await runner.spawn(request.variables)
@@ -134,11 +136,14 @@ class CommandRunner(GroupRunner):
         self,
         request: RunRequest,
         tools: RunTools,
+        mask: RunMask,
         before_spawn: Callable[[], None],
         on_started: Callable[[int, float], None],
     ) -> None:
         super().__init__(request, tools.clock, tools.log, tools.on_stuck)
         self._tools = tools
+        self._mask = mask
+        self._only_shows_stdout = only_shows_stdout(request.job.options)
         self._before_spawn = before_spawn
         self._on_started = on_started
         self._process: Process | None = None
@@ -245,42 +250,44 @@ class CommandRunner(GroupRunner):
     def _choose_pipes(self, spec: SpawnSpec) -> SpawnSpec:
         """Give the command a pipe for each captured stream, and in place of a stream of the daemon that has a fault.
 
-        A stream whose output must be masked or formatted is not inherited either.
+        A stream whose output must be masked, shown or formatted is not inherited either.
         """
-        self._piped = ["stdout"] if spec.capture_stdout else []
-        if spec.capture_stderr:
-            self._piped.append("stderr")
+        is_captured: dict[Stream, bool] = {"stdout": spec.capture_stdout, "stderr": spec.capture_stderr}
         streams = {stream.name: stream for stream in self._tools.streams}
         for stream in streams.values():
-            if stream.name in self._piped:
+            if is_captured[stream.name]:
                 continue
             relay = self._make_relay(stream.name)
             if relay is not None or not stream.may_inherit():
-                self._piped.append(stream.name)
                 # Formatted lines name their stream. On stderr, many of them would crowd out the daemon's messages.
                 self._relayed[stream.name] = streams["stdout"] if isinstance(relay, LineRelay) else stream
                 if relay is not None:
                     self._masked[stream.name] = relay
-                spec = replace(spec, capture_stdout="stdout" in self._piped, capture_stderr="stderr" in self._piped)
-        return spec
+        is_read = {**is_captured, "stdout": spec.capture_stdout or self._only_shows_stdout}
+        self._piped = [name for name in is_read if is_read[name] or name in self._relayed]
+        return replace(spec, capture_stdout="stdout" in self._piped, capture_stderr="stderr" in self._piped)
 
     def _make_relay(self, stream: Stream) -> MaskedRelay | LineRelay | None:
         """Return what converts a stream that is not captured, or None if its bytes may pass unchanged."""
-        tools, request = self._tools, self._request
+        tools = self._tools
         if tools.render_uncaptured is not None:
-            return LineRelay(request, stream, tools.secrets.open(request), tools.render_uncaptured, tools.clock)
-        if self._job.options.secret_params:
-            return MaskedRelay(tools.secrets.open(request))
+            return LineRelay(self._request, stream, self._mask, tools.render_uncaptured, tools.clock)
+        is_shown = stream == "stdout" and self._only_shows_stdout
+        if is_shown or self._job.options.secret_params:
+            return MaskedRelay(self._mask)
         return None
 
     async def _relay(self, write: WriteOutput, stream: Stream, data: bytes) -> None:
-        """Pass output that the job does not capture to the daemon's stream, without a prefix."""
+        """Pass output to ``write``. The daemon's stream also gets what the job does not capture, without a prefix."""
         if stream not in self._relayed:
             await write(stream, data)
             return
-        if stream in self._masked:
-            data = await self._masked[stream].feed(data)
-        await self._write_to_daemon(stream, data)
+        relayed = await self._masked[stream].feed(data) if stream in self._masked else data
+        if relayed:
+            self._relayed[stream].write(relayed)
+        # Both have the data before the first wait, because the end of the command cancels that wait.
+        await write(stream, data)
+        await self._tools.sink.ready(self._run_id)
 
     async def _write_to_daemon(self, stream: Stream, data: bytes) -> None:
         if data:
@@ -294,10 +301,9 @@ class CommandRunner(GroupRunner):
             return RunEnd(1, "this runner has started no process")
         if self._relayed:
             write = partial(self._relay, write)
-        if self._tools.render_uncaptured is not None:
-            # The job has not asked for these pipes, so a kill of the daemon must not end it with SIGPIPE.
-            for stream in self._relayed:
-                process.share_output(stream)
+        # The job has not asked for these pipes, so a kill of the daemon must not end it with SIGPIPE.
+        for stream in self._masked:
+            process.share_output(stream)
         try:
             if self._is_starting and not await self._settle_start(process):
                 return RunEnd(-signal.SIGKILL)

@@ -22,6 +22,7 @@ from cronstable.engine.runs.remote_run import RemoteRun, RemoteRuns
 from cronstable.engine.runs.rules.outcome import is_failed_by_text
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
+from cronstable.model.output import strip_output
 from cronstable.model.runs import LiveRun, Outcome, RowKind, RunKey, RunRecord
 
 MAX_WAIT: Final[Seconds] = 86_400.0
@@ -72,7 +73,7 @@ class LostRuns(RunObserver):
             scope.cancel()
 
     def _look_after(self, run: RemoteRun, record: RunRecord, deadline: float) -> None:
-        row = replace(record, stdout=None, stderr=None, raw_output=())
+        row = strip_output(record)
         if run.is_lost:
             if len(self._polled) >= MAX_RUNS:
                 self._polled.pop(next(iter(self._polled))).cancel()

@@ -14,6 +14,7 @@ from cronstable.config.envfile import EnvFileError, read_env_file
 from cronstable.engine.journal.request import RunRequest
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.output import reads_stdout
 from cronstable.model.printable import strip_controls
 from cronstable.model.redaction import Mask, find_secret_sources, is_secret_variable
 from cronstable.plugin.contract.notifier import Message, Report
@@ -98,7 +99,7 @@ class SecretReader:
         options = request.job.options
         params = [request.variables.get(name, "") for name in options.secret_params]
         mask = self._make_mask(request.job, partial(_list_given_secrets, request), params)
-        if mask.has_files and (options.capture_stdout or options.capture_stderr or params):
+        if mask.has_files and (reads_stdout(options) or options.capture_stderr or params):
             self._start(partial(mask.refresh, math.inf))
         return mask
 

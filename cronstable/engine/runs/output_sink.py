@@ -37,7 +37,8 @@ class OutputSink:
         self._timed_out = False
 
     def write(self, batch: LineBatch) -> None:
-        self._console.write(self._render(batch).encode("utf-8", "backslashreplace"))
+        if batch.is_printed:
+            self._console.write(self._render(batch).encode("utf-8", "backslashreplace"))
         if not batch.is_private:
             self._stores.write(batch)
             self._output.extend(batch.key.run_id, batch)

@@ -158,7 +158,8 @@ class RemoteRun:
         request = self.request
         clock = self._host.clock
         log = self._host.log
-        supervisor = RunSupervisor(runner, request, clock, self._sink, self._secrets, log, self._wait_for_silence)
+        mask = self._secrets.open(request)
+        supervisor = RunSupervisor(runner, request, clock, self._sink, mask, log, self._wait_for_silence)
         end = await supervisor.follow(self.handle, left)
         self._has_timed_out |= supervisor.timed_out
         self.is_lost = end is None or end.lost

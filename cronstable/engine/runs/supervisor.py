@@ -15,12 +15,13 @@ from msgspec import Struct
 
 from cronstable.engine.journal.capture import LineBatch, LineSink, StreamCapture, format_prefix
 from cronstable.engine.journal.request import RunRequest
-from cronstable.engine.runs.masking import SecretReader
+from cronstable.engine.runs.masking import RunMask
 from cronstable.engine.runs.rules.outcome import choose_outcome, find_fail_reason
 from cronstable.engine.runs.rules.output_search import OutputSearch
 from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.error_line import find_error_line
 from cronstable.model.log_fields import about_run
-from cronstable.model.output import WITHHELD, needs_raw_output
+from cronstable.model.output import WITHHELD, needs_raw_output, only_shows_stdout
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord, name_skip_reason
 from cronstable.plugin.contract.runner import RunEnd, Runner
@@ -52,20 +53,22 @@ class RunSupervisor:
     _request: RunRequest
     _clock: Clock
     _sink: LineSink
-    _secrets: SecretReader
+    _mask: RunMask
     _log: logging.Logger
     _wait_for_silence: Callable[[], Awaitable[None]] = anyio.sleep_forever
     _cancel_nowait: Callable[[Seconds], None] | None = None
 
     def __attrs_post_init__(self) -> None:
         options = self._options = self._request.job.options
-        self._mask = self._secrets.open(self._request)
         streams = ["stdout"] if options.capture_stdout else []
         if options.capture_stderr:
             streams.append("stderr")
         capture = partial(StreamCapture, options.save_limit, options.max_line_length)
         self._captures = {stream: capture(self._mask.apply) for stream in streams}
         self._unmasked = {stream: capture(self._mask.params.apply) for stream in streams if needs_raw_output(options)}
+        self._only_shows_stdout = only_shows_stdout(options)
+        if self._only_shows_stdout:
+            self._captures = {"stdout": capture(self._mask.apply), **self._captures}
         texts = options.fails_when.output_contains
         self._search = OutputSearch(texts) if texts else None
         self._lines = 0
@@ -111,7 +114,7 @@ class RunSupervisor:
         produced = {stream for stream, capture in self._captures.items() if capture.produced}
         produced -= self._request.only_shown
         if self._options.is_stdout_implied:
-            produced.discard("stdout")  # It is captured only for a log store, which must fail no job.
+            produced.discard("stdout")  # `producesStdout` needs a written `captureStdout`.
         if self._only_notice is not None:
             produced.discard(self._only_notice)
         matching = None if self._search is None else self._search.stream
@@ -133,7 +136,10 @@ class RunSupervisor:
             unmasked = capture.text()
             if unmasked != texts[stream]:
                 raw_output.append((stream, unmasked))
-        error_line = self._format_matching_line() if result.outcome is Outcome.FAILURE else None
+        shown_stdout = texts.pop("stdout") if self._only_shows_stdout else None
+        error_line = None
+        if result.outcome is Outcome.FAILURE:
+            error_line = self._format_matching_line() or _find_error_on_stdout(shown_stdout, texts.get("stderr"))
         # Free the lines now. The traceback of a cancelled timer keeps this object until the next garbage collection.
         self._captures = {}
         self._unmasked = {}
@@ -153,6 +159,7 @@ class RunSupervisor:
             raw_output=tuple(raw_output),
             is_silent=not self._lines,
             error_line=error_line,
+            shown_stdout=shown_stdout,
         )
 
     def _format_matching_line(self) -> str | None:
@@ -210,7 +217,10 @@ class RunSupervisor:
             prefix = format_prefix(self._options.stream_prefix, self._request.job.name, stream)
             now = self._clock.now().wall
             is_private = bool(self._mask.unreadable)
-            self._sink.write(LineBatch(key, stream, prefix, self._lines + 1, texts, now, is_private))
+            # A command's runner relays such lines without a prefix. Another runner's are not printed.
+            is_only_shown = stream == "stdout" and self._only_shows_stdout
+            batch = LineBatch(key, stream, prefix, self._lines + 1, texts, now, is_private, not is_only_shown)
+            self._sink.write(batch)
             self._lines += len(texts)
 
     def _note_missing_output(self, cause: str) -> None:
@@ -251,3 +261,11 @@ class RunSupervisor:
                 self._mask.unreadable,
                 extra=about_run(self._request.key),
             )
+
+
+def _find_error_on_stdout(stdout: str | None, stderr: str | None) -> str | None:
+    """Return the error line if it is on stdout. A report finds one on stderr by itself."""
+    if not stdout:
+        return None
+    line = find_error_line(stdout, stderr)
+    return None if line == find_error_line(None, stderr) else line

@@ -13,7 +13,7 @@ from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.model.job import Job, Json
-from cronstable.model.output import WITHHELD, choose_output
+from cronstable.model.output import WITHHELD, choose_output, only_shows_stdout
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 
 MAX_ARCHIVED_BYTES: Final = 384 * 1024
@@ -27,10 +27,13 @@ class Archive(RunObserver):
         self._state = state
         self._output = output
         self._prepared: dict[str, int] = {}  # by the id of an active run: the last line that was prepared
+        self._without_stdout: set[str] = set()  # the ids of the active runs whose stdout is only shown
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         if self._state.configured and job.options.archive_output and job.options.save_limit:
             self._prepared[run.key.run_id] = 0
+            if only_shows_stdout(job.options):
+                self._without_stdout.add(run.key.run_id)
 
     def on_adopted(self, job: Job, run: LiveRun) -> None:
         if not run.pid:
@@ -39,6 +42,7 @@ class Archive(RunObserver):
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         """Queue the captured output for the store."""
         self._prepared.pop(key.run_id, None)
+        self._without_stdout.discard(key.run_id)
         if record is None or not (self._state.configured and job.options.archive_output):
             return
         record = choose_output(record, is_masked=job.options.redact_archived_secrets)
@@ -56,8 +60,11 @@ class Archive(RunObserver):
         if not lines or lines[-1].number == self._prepared[run_id]:
             return {}
         self._prepared[run_id] = lines[-1].number
+        streams = {line.stream for line in lines}
+        if run_id in self._without_stdout:
+            streams.discard("stdout")
         output = {}
-        for stream in {line.stream for line in lines}:
+        for stream in streams:
             output[stream] = "".join(f"{line.text}\n" for line in lines if line.stream == stream)
         return output
 

@@ -15,7 +15,7 @@ from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.recent_output import LiveLog, RecentOutput
 from cronstable.engine.state.output_archive import ArchivedRun
 from cronstable.model.clock import Seconds
-from cronstable.model.output import DISCARDED, ONLY_LAST_OUTPUT, is_shortened, split_lines
+from cronstable.model.output import DISCARDED, ONLY_LAST_OUTPUT, is_shortened, restore_shown_stdout, split_lines
 from cronstable.model.runs import Line, RunRecord
 from cronstable.plugin.contract.cluster_runs import RunLog
 from cronstable.plugin.contract.host import Host
@@ -155,7 +155,10 @@ class NearCopies:
     def _open_record(self, job: str, run_id: str) -> RunLog:
         history = self._host.snapshot().history.get(self._loaded.names.get_present(job), ())
         record = next((row for row in history if row.key.run_id == run_id), None)
-        texts = () if record is None else (record.stdout, record.stderr)
-        if record is None or DISCARDED in texts or set(texts) == {None}:
+        if record is None:
+            return NO_LOG
+        record = restore_shown_stdout(record)
+        texts = (record.stdout, record.stderr)
+        if DISCARDED in texts or set(texts) == {None}:
             return NO_LOG
         return wrap_saved(record)

@@ -18,6 +18,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import Member
 from cronstable.model.daily_counts import Day, sum_days
 from cronstable.model.job_names import Moves
+from cronstable.model.output import strip_output
 from cronstable.model.runs import LiveRun, RunRecord, identify_row
 from cronstable_builtin.cluster_view.rules.messages import Cursor, Sender, Update, take_page
 from cronstable_builtin.cluster_view.rules.peer_list import PeerList
@@ -97,10 +98,8 @@ class Replica:
         by_node: dict[str, list[RunRecord]] = {}
         for row in rows:
             node = row.node or self.node
-            is_bare = row.node is not None and row.stdout is None and row.stderr is None
-            by_node.setdefault(node, []).append(
-                row if is_bare else replace(row, node=node, stdout=None, stderr=None, raw_output=())
-            )
+            named = replace(row, node=node) if row.node is None else row
+            by_node.setdefault(node, []).append(strip_output(named))
         for node, found in by_node.items():
             self._add_to_owners(job, node, found, share=share)
 

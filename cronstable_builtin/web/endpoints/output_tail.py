@@ -309,7 +309,7 @@ def _describe_hint(hint: str | None) -> HintJson:
 def _read_record_lines(record: RunRecord) -> Iterable[Line]:
     """Yield the output saved in a run record: stdout, then stderr. Each line gets the run's end as its time."""
     number = 0
-    for stream, text in (("stdout", record.stdout), ("stderr", record.stderr)):
+    for stream, text in (("stdout", record.stdout or record.shown_stdout), ("stderr", record.stderr)):
         if not text:
             continue
         for line in text.removesuffix("\n").split("\n"):

@@ -281,8 +281,8 @@ class EventReader:
 
 def _strip_output(event: Event) -> Event:
     """Return the event without a run's output, which the stream never sends."""
-    if isinstance(event, RunFinished) and (event.record.stdout or event.record.stderr):
-        return RunFinished(replace(event.record, stdout=None, stderr=None, raw_output=()))
+    if isinstance(event, RunFinished):
+        return RunFinished(replace(event.record, stdout=None, shown_stdout=None, stderr=None, raw_output=()))
     return event
 
 

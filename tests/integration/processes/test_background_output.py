@@ -206,3 +206,20 @@ async def test_it_survives_the_daemon_and_does_not_hold_the_daemons_streams(tmp_
             daemon.kill()
     assert daemon.returncode == (0 if number == signal.SIGTERM else -number)
     await program.finish()
+
+
+async def test_by_default_the_daemon_prints_stdout_masked_also_after_the_run(tmp_path):
+    os.mkfifo(go := tmp_path / "go")
+    command = f"echo now $API_TOKEN; (cat {go}; echo later $API_TOKEN) 2>&- &"
+    config = tmp_path / "jobs.yaml"
+    config.write_text(f"jobs: [{{name: a, schedule: '@reboot', command: '{command}'}}]")
+    argv, env = (sys.executable, "-m", "cronstable", "-c", config), {**os.environ, "API_TOKEN": "k9x2q7f3a1"}
+    daemon = await asyncio.create_subprocess_exec(*argv, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    try:
+        with anyio.fail_after(120):
+            await daemon.stderr.readuntil(b"job a: success")
+            go.write_text("")
+            assert [await daemon.stdout.readline() for _ in range(2)] == [b"now [redacted]\n", b"later [redacted]\n"]
+    finally:
+        daemon.terminate()
+        await daemon.communicate()

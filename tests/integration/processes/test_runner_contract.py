@@ -21,9 +21,8 @@ class Processes:
         self.job, self.tools, self.directory = job, tools, directory
 
     def runner(self):
-        return CommandRunner(
-            RunRequest(RunKey("run", self.job.name, 60), self.job), self.tools, lambda: None, lambda pid, at: None
-        )
+        request = RunRequest(RunKey("run", self.job.name, 60), self.job)
+        return CommandRunner(request, self.tools, self.tools.secrets.open(request), lambda: None, lambda pid, at: None)
 
     async def finish(self, handle, exit_code, output):
         (self.directory / f"{handle}.out").write_bytes(output)

@@ -361,7 +361,8 @@ async def test_every_archived_run_is_found_and_a_search_reads_the_archive_once(h
 @pytest.mark.parametrize(
     ("keys", "texts", "restarted"),
     [
-        ({}, ["stdout is not kept; set `captureStdout: true`"], False),
+        ({"captureStdout": False}, ["stdout is not kept; remove `captureStdout: false`"], False),
+        ({"archiveOutput": True}, ["stdout is not archived; set `captureStdout: true`"], False),
         ({"captureStdout": True, "captureStderr": False}, ["set `captureStderr: true`"], False),
         ({"captureStdout": True}, ["not archived (see archiveOutput)", "add a `logs` section"], True),
         ({"captureStdout": True, "archiveOutput": True, "saveLimit": 0}, ["`saveLimit: 0`"], True),

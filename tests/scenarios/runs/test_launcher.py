@@ -46,7 +46,7 @@ def list_tracebacks(node):
 )
 def test_an_internal_error_fails_only_its_run_and_does_not_block_the_next(fault, result, prefix):
     async def scenario():
-        async with make_fleet(captureStderr=False).running() as fleet:
+        async with make_fleet(captureStdout=False, captureStderr=False).running() as fleet:
             fleet.script = lambda process: (process.job, process.at) == ("bad", DUE) and fault(process)
             node = await fleet.start()
             await fleet.wait_until(30)

@@ -32,6 +32,8 @@ def test_every_option_has_its_key() -> None:
         "rule_keys",
         "secret_files",
         "is_stdout_implied",
+        "has_other_user",
+        "hides_params_by_name",
         "starts_in_home",
     }
     assert fields - KEY_OF_FIELD.keys() == {
@@ -43,6 +45,8 @@ def test_every_option_has_its_key() -> None:
         "overridden",
         "secret_files",
         "is_stdout_implied",
+        "has_other_user",
+        "hides_params_by_name",
         "starts_in_home",
     }
 
