@@ -13,6 +13,7 @@ from cronstable.config.merge import Layer
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.output import reads_stdout
 from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, OnLeaseLost, OnMissed, read_retry_policy
 from cronstable.plugin.manager import Plugins
 
@@ -49,6 +50,10 @@ def _get(options: JobOptions, *path: str) -> Any:
 
 def _captures_nothing(job: Job) -> bool:
     return not (job.options.capture_stdout or job.options.capture_stderr)
+
+
+def _reads_nothing(job: Job) -> bool:
+    return not (reads_stdout(job.options) or job.options.capture_stderr)
 
 
 def _captures_only_for_logs(options: JobOptions) -> bool:
@@ -91,9 +96,9 @@ _CHECKS: Final = (
     ),
     _Check(
         "failsWhen.outputContains",
-        lambda job: job.options.fails_when.output_contains and not job.options.capture_stdout,
-        "on stdout, which is not captured",
-        "set `captureStdout: true`",
+        lambda job: job.options.fails_when.output_contains and not reads_stdout(job.options),
+        "on stdout, which the daemon does not read",
+        "remove `captureStdout: false`",
     ),
     _Check(
         "failsWhen.producesStderr",
@@ -113,7 +118,7 @@ _CHECKS: Final = (
         "without a reporter in `onSuccess`",
         "add `onSuccess.report`",
     ),
-    *(_Check(key, _captures_nothing, *_NO_OUTPUT) for key in ("saveLimit", "maxLineLength")),
+    *(_Check(key, _reads_nothing, *_NO_OUTPUT) for key in ("saveLimit", "maxLineLength")),
     _Check("streamPrefix", lambda job: job.options.stream_prefix and _captures_nothing(job), *_NO_OUTPUT),
     _Check("archiveOutput", lambda job: job.options.archive_output and _captures_nothing(job), *_NO_OUTPUT),
     _Check("monitor.log", lambda job: _get(job.options, "monitor", "log") and _captures_nothing(job), *_NO_OUTPUT),

@@ -71,13 +71,12 @@ def test_skip_codes_in_defaults_do_not_change_a_job_without_exit_codes(load):
     assert loaded.config.job_set_id == load(write(work=HTTP)).config.job_set_id
 
 
-def test_validation_warns_if_stdout_is_not_captured(load, tmp_path):
+def test_validation_warns_if_stdout_is_not_read(load):
     keys = {"failsWhen": {"outputContains": ["ERROR"]}}
-    (finding,) = load(write(**keys)).findings
-    assert (finding.severity, finding.hint) == (Severity.ADVISORY, "set `captureStdout: true`")
-    assert finding.message == "`failsWhen.outputContains` has no effect on stdout, which is not captured"
-    with_log_store = json.loads(write(**keys)) | {"logs": {"path": str(tmp_path)}}
-    assert load(json.dumps(with_log_store)).findings == ()
+    (finding,) = load(write(**keys, captureStdout=False)).findings
+    assert (finding.severity, finding.hint) == (Severity.ADVISORY, "remove `captureStdout: false`")
+    assert finding.message == "`failsWhen.outputContains` has no effect on stdout, which the daemon does not read"
+    assert load(write(**keys)).findings == ()
 
 
 def test_a_jobs_texts_and_codes_add_to_those_of_defaults(load):
