@@ -146,9 +146,9 @@ class OldNotifier:
     [
         ({"defaults": {"onFailure": hook(old={})}}, [Report]),
         ({"defaults": {"onFailure": hook(old={}), "onSuccess": hook(old={})}}, [Report, Report]),
-        ({"notify": hook(old={})}, [QuorumLoss]),
+        ({"notify": hook(old={})}, [QuorumLoss, HealthChange]),
+        ({"notify": {**hook(old={}), "events": ["leader_change", "quorum_loss"]}}, [QuorumLoss]),
         ({"notify": {**hook(old={}), "events": ["leader_change"]}}, [LeaderChange]),
-        ({"notify": {**hook(old={}), "events": ["quorum_loss", "quorum_recovery"]}}, [QuorumLoss, HealthChange]),
         ({"notify": {**hook(old={}), "events": ["reload_recovery", "reload_failure"]}}, [HealthChange, HealthChange]),
         ({"notify": hook(old={"broken": True})}, []),
     ],

@@ -59,7 +59,7 @@ class Site(Fleet):
 @pytest.mark.parametrize("fault", ["away", "full", "hangs"])
 @virtual
 async def test_a_single_daemon_with_a_nightly_job_announces_its_failing_store_once(fault):
-    async with Site(EVENTS, state="local").running() as site:
+    async with Site(None, state="local").running() as site:
         await site.start(wait=2)
         site.fault = fault
         await site.wait_until(40)
@@ -114,10 +114,9 @@ async def test_a_flapping_store_does_not_flood(period):
         assert events in (STORE_EVENTS, 2 * STORE_EVENTS, 3 * STORE_EVENTS)
 
 
-@pytest.mark.parametrize("events", [None, ["leader_change", "quorum_loss"]])
 @virtual
-async def test_the_new_events_are_off_unless_listed(events):
-    async with Site(events, election="claims", state="shared").running() as site:
+async def test_a_written_list_leaves_out_the_other_events():
+    async with Site(["leader_change", "quorum_loss"], election="claims", state="shared").running() as site:
         nodes = await site.start_all()
         nodes["c"].kill()
         await anyio.sleep(90)

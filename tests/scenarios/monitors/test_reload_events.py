@@ -72,9 +72,9 @@ async def test_a_daemon_without_a_cluster_sends_its_own_end_after_a_restart(stat
 
 
 @virtual
-async def test_the_default_events_include_neither_reloads_nor_the_number_of_nodes():
+async def test_the_default_events_include_reloads_and_the_number_of_nodes():
     async with Site("claims", "shared").running() as site:
         site.sections["notify"] = {**REPORT, "minNodes": 3}
         await site.restart("a")
         await site.deploy("a")
-        assert await site.take(700) == [("leader_change", "a")]
+        assert await site.take(700) == [("leader_change", "a"), (FAILURE, "a"), ("node_count_low", "a")]
