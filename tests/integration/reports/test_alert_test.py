@@ -54,24 +54,26 @@ def test_each_destination_gets_one_sample_and_each_answer_is_printed(run, endpoi
     assert text.splitlines() == [
         "mail (alert of a and 2 more jobs; onFailure of a and 2 more jobs)",
         f'  ok      127.0.0.1:{server.port} took the mail for ops@example.org: "taken"',
+        f'  ok      group: 127.0.0.1:{server.port} took the mail for ops@example.org: "taken"',
         "webhook (alert of a and 2 more jobs; notify)",
         "  ok      127.0.0.1 answers 200",
+        "  ok      group: 127.0.0.1 answers 200",
         "webhook (onPermanentFailure of c)",
         "  FAILED  127.0.0.1 answers 403",
     ]
     assert code == 1
-    assert [each["Subject"] for each in server.mails] == [f"[TEST] Cron job '{SAMPLE}' has failed"]
-    assert [b"[TEST]" in each.body for each in endpoint.requests] == [True, True]
+    assert [each["Subject"] for each in server.mails[:1]] == [f"[TEST] Cron job '{SAMPLE}' has failed"]
+    assert [b"[TEST]" in each.body for each in endpoint.requests] == [True] * 3
 
     code, text = run(config, "b", "--reporter", "webhook", "--json", keys=keys)
-    results = [{"step": "sample", "ok": True, "answer": "127.0.0.1 answers 200"}]
+    results = [{"step": step, "ok": True, "answer": "127.0.0.1 answers 200"} for step in ("sample", "group")]
     assert (code, json.loads(text)) == (0, [{"reporter": "webhook", "used_by": {"alert": ["b"]}, "results": results}])
     assert run(config, "--dry-run", "a")[0] == 0
-    assert (len(server.mails), len(endpoint.requests)) == (1, 3)
+    assert (len(server.mails), len(endpoint.requests)) == (2, 5)
 
 
 def test_a_job_without_its_user_stops_no_sample(run, endpoint):
-    config = {"defaults": {"alert": hook(webhook=webhook(endpoint, "ok"))}}
+    config = {"defaults": {"alert": {"groupInterval": 0, **hook(webhook=webhook(endpoint, "ok"))}}}
     code, text = run(config, keys={"user": "no-such-user"})
     assert (code, text.splitlines()) == (0, ["webhook (alert of a and 2 more jobs)", "  ok      127.0.0.1 answers 200"])
     assert "cannot be used" in str(run(config, keys={"schedule": "never"})[0])
@@ -86,7 +88,8 @@ def test_no_incident_stays_open_and_none_of_a_real_job_is_touched(run, endpoint,
     block = hook(apprise={"url": {"value": urls}})
     code, text = run({"notify": block} if place == "notify" else {"defaults": {place: block}})
     opened, closed = (json.loads(each.body) for each in endpoint.requests if each.path != "/chat")
-    assert (code, opened.get("action"), closed["action"], len(endpoint.of("/chat"))) == (0, None, "close", 1)
+    samples = 2 if place == "alert" else 1  # A chat also gets a group.
+    assert (code, opened.get("action"), closed["action"], len(endpoint.of("/chat"))) == (0, None, "close", samples)
     assert SAMPLE in opened["dedup"] == closed["dedup"]
     assert "recovery: line 1 of `url` (GoAlert) has closed the incident" in text
 
@@ -109,7 +112,7 @@ def test_a_sample_fills_every_variable_of_its_kind(run, endpoint, monkeypatch):
 
     monkeypatch.setattr("cronstable_notify_webhook.notifier.template_variables", spy)
     assert run({"defaults": {"alert": hook(webhook=webhook(endpoint, "ok"))}})[0] == 0
-    assert empty == [{"sla_check", "threshold_seconds", "observed_seconds"}]
+    assert empty == [{"sla_check", "threshold_seconds", "observed_seconds"}] * 2
 
 
 @pytest.mark.parametrize(

@@ -134,7 +134,12 @@ def test_a_key_of_a_job_is_named(check, text, key, words):
         (CLUSTER + "notify: {events: [quorum_loss]}", "notify", "no reporter"),
         (CLUSTER + "notify: {events: [node_count_low], " + TELL[1:], "notify.events", "add `minNodes`"),
         (CLUSTER + "notify: {minNodes: 3, events: [node_count_low], " + TELL[1:], "notify.minNodes", "cannot count"),
-        (CLUSTER + STATE + "notify: {minNodes: 3, " + TELL[1:], "notify.minNodes", "add `node_count_low`"),
+        (
+            CLUSTER + STATE + "notify: {minNodes: 3, events: [node_silence], " + TELL[1:],
+            "notify.minNodes",
+            "add `node_count_low`",
+        ),
+        (CLUSTER + STATE + "notify: {minNodes: 3}", "notify.minNodes", "add `report`"),
         (CLUSTER + "notify: {report: {mail: {to: a@example.org}}}", "notify.report.mail", "no destination"),
         (
             "web: {listen: ['http://127.0.0.1:1'], socketMode: '0600', authToken: {value: x}}",

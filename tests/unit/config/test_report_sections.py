@@ -131,7 +131,7 @@ def test_valid_reports_give_no_findings(read: Load) -> None:
     result = read(f"{JOB}{hooks}    sla: {{lateAfterSeconds: 5}}\nnotify:\n  report:\n    pager: {{number: '1'}}\n")
     assert places(result) == []
     assert result.config is not None
-    assert result.config.sections["notify"]["events"] == ["leader_change", "quorum_loss"]
+    assert "events" not in result.config.sections["notify"], "only a written list may take events from the alerts"
 
 
 @pytest.mark.parametrize("place", ["    onFailure:\n      report:\n", "notify:\n  report:\n"])
