@@ -29,14 +29,10 @@ _STARTER: Final = """\
 
 # These apply to the jobs of all files in this directory. A file's own `defaults` override them.
 sharedDefaults:
-  # timezone: Europe/Berlin     # for all jobs; without it, times are UTC, but local in imported crontabs
-  captureStdout: true           # `cronstable logs` and reports show both streams
-  captureStderr: true
-  # One message when a job fails, a daily reminder, and one message when it recovers.
+  # timezone: Europe/Berlin     # for all jobs; without it, times are UTC, but local in crontabs
+  # One message when a job fails or misses a run, a daily reminder, and one message when it recovers.
   # The same address is told if the files stay invalid, or if the daemon does not start.
   alert:
-    onMissed: true              # a run that was missed, as in an outage, counts as a failure
-    repeatAfter: 1d
     groupInterval: 10m          # the failures that follow a first one share one message
     report:
       mail:
@@ -84,14 +80,12 @@ _STATE: Final = """
 # Keeps history and alerts across restarts. In a cluster, all nodes need the same directory.
 {0}state:
 {0}  path: {1}
-{0}  catchUpWindow: 10m            # what falls due during a restart starts afterwards, up to this late
 """
 
 _LOGS: Final = """
 # Keeps the whole output of each run as a file.
 {0}logs:
 {0}  path: {1}
-{0}  keep: 30d
 """
 
 _WEB: Final = f"""

@@ -1,6 +1,4 @@
 # Forty independent jobs. With `spread`, a hash of the job and node names picks the owner of each.
-defaults:
-  captureStdout: true
 jobs:
   - {name: report-00, command: 'echo "$CRONSTABLE_JOB_NAME on $CRONSTABLE_NODE"', schedule: "0 * * * * * *"}
   - {name: report-01, command: 'echo "$CRONSTABLE_JOB_NAME on $CRONSTABLE_NODE"', schedule: "3 * * * * * *"}

@@ -1,6 +1,4 @@
 # The job set: the same file on every node.
-defaults:
-  captureStdout: true                # `cronstable logs` and reports show both streams
 jobs:
   - name: tick-leader-only
     command: echo "on the leader, $CRONSTABLE_NODE"

@@ -1,6 +1,4 @@
 # The job set: the same file on every node.
-defaults:
-  captureStdout: true                # `cronstable logs` and reports show both streams
 jobs:
   - name: charge-cards
     command: /usr/local/bin/charge

@@ -1,13 +1,10 @@
 # The job set: the same file on every node.
-defaults:
-  captureStdout: true                # `cronstable logs` and reports show both streams
 jobs:
   - name: charge-cards
     command: /usr/local/bin/charge
     schedule: "0 * * * *"
     clusterPolicy: Leader            # at most one node; skipped when no leader is known. The default.
     concurrencyPolicy: Forbid
-    concurrencyScope: node           # `cluster` also covers manual starts, and needs a shared `state` store
 
   - name: refresh-cache
     command: /usr/local/bin/refresh

@@ -1,6 +1,4 @@
 # Every policy, a failing job, a slow one, and one with live output.
-defaults:
-  captureStdout: true
 jobs:
   - name: invoices
     command: 'echo "invoices on $CRONSTABLE_NODE"'
@@ -17,7 +15,6 @@ jobs:
     schedule: "0 * * * * * *"
     clusterPolicy: Leader
     concurrencyPolicy: Forbid
-    concurrencyScope: node  # `cluster` also covers manual starts, and needs a shared `state` store
 
   - name: cache
     command: 'echo "cache on $CRONSTABLE_NODE"'

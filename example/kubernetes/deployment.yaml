@@ -49,16 +49,12 @@ data:
       listen:
         - http://0.0.0.0:8080         # other pods may only read the state; `kubectl port-forward` may do all
 
-    defaults:
-      captureStdout: true             # `cronstable logs` and reports show both streams
-
     jobs:
       - name: charge-cards
         command: /usr/local/bin/charge
         schedule: "0 * * * *"
         clusterPolicy: Leader         # claimed in the Lease, then started: at most once, and caught up after a handover
         concurrencyPolicy: Forbid
-        concurrencyScope: node        # `cluster` also covers manual starts, and needs a shared `state` store
 
       - name: refresh-cache
         command: /usr/local/bin/refresh

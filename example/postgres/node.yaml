@@ -16,9 +16,6 @@ web:
     - http://${CRONSTABLE_LISTEN:-127.0.0.1:8080}
   anonymousScopes: [control]      # no token; safe only because Compose publishes the port on 127.0.0.1
 
-defaults:
-  captureStdout: true                     # `cronstable logs` and reports show both streams
-
 jobs:
   - name: tick
     command: date

@@ -5,7 +5,6 @@ cronstable:
     node-b:
     node-c:
   vars:
-    cronstable_guard: true      # a deployment that can do harm needs a confirmation
     cronstable_plugins:
       - postgres
       - notify-webhook

@@ -1,6 +1,5 @@
 # One daemon, no cluster. Check it with:  cronstable --validate-config -c example/single
 defaults:
-  captureStdout: true                # `cronstable logs` and reports show both streams
   timezone: Europe/Berlin            # schedules are UTC unless a zone is named
 
 jobs:

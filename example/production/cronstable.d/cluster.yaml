@@ -8,7 +8,6 @@ state:                          # keeps history, retries and alerts
   postgres: *database
 logs:                           # keeps the whole output of each run, on the node that ran it
   path: /var/log/cronstable
-  keep: 30d
 web:
   listen: ["http://*:8080"]     # IPv4 and IPv6
   authTokens:                   # the history shows the label of whoever starts or cancels a run
