@@ -23,7 +23,7 @@ _Schema: TypeAlias = Mapping[str, Any]
 
 
 class InId(Enum):
-    """A key's part in the job-set ID. Stored retries use the same hash to detect that their job has changed."""
+    """A key's part in the job-set ID."""
 
     NEVER = auto()
     """The key is not hashed. Nodes may differ in it."""
@@ -91,7 +91,7 @@ _exit_codes = partial(_define, "array", items={"type": "integer", "minimum": 0, 
 
 _FAILS_WHEN: Final = (
     ("producesStdout", "produces_stdout", "Fail if output was captured on stdout."),
-    ("producesStderr", "produces_stderr", "Fail if output was captured on stderr."),
+    ("producesStderr", "produces_stderr", "Fail if output was captured on stderr. Only a written `true` retries that."),
     ("nonzeroReturn", "nonzero_return", "Fail if the exit code is not 0, or in `successExitCodes` or `skipExitCodes`."),
     ("always", "always", "Fail whenever the command exits."),
 )

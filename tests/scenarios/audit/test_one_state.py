@@ -222,7 +222,7 @@ async def test_retries_that_end_after_a_later_success_alert_only_if_each_occurre
         assert isinstance(await node.do(StartRun("ledger", scheduled_at=DUE + 1, force=True)), Done)
         await fleet.wait_until(10)
         assert (list(node.snapshot().retries), fleet.messages) == (["ledger"], [])
-        await node.reload(retried | {"command": "edited"})
+        await node.reload(retried | {"onFailure": {"retry": {"maximumRetries": 0}}})
         await fleet.wait_until(20)
         assert is_alerting(fleet) == alerts
 

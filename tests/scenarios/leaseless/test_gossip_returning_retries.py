@@ -86,7 +86,7 @@ async def test_a_retry_that_a_rerun_has_replaced_is_not_lost_at_a_later_restart(
         assert ("held by onlyIfLastSucceeded" in said.text) == (fate == "fails"), said.text
 
 
-@pytest.mark.parametrize("edit", [{"name": "bill"}, {"environment": [{"key": "RATE", "value": "2"}]}], ids=str)
+@pytest.mark.parametrize("edit", [{"name": "bill"}, {"onFailure": {"retry": {"maximumRetries": 0}}}], ids=str)
 @pytest.mark.parametrize("command", ["rerun", "run", None])
 @virtual
 async def test_an_edit_after_the_repair_does_not_make_the_failure_permanent(command, edit):

@@ -92,7 +92,7 @@ async def test_a_retry_waits_only_as_long_as_another_daemon_has_its_lock():
 
 @virtual
 async def test_a_leader_that_is_behind_with_an_edit_keeps_the_retry():
-    async with Guide(CHARGE | {"command": "old"}).running() as site:
+    async with Guide(CHARGE | {"onFailure": {"retry": {"maximumRetries": 0}}}).running() as site:
         leader, *others = await site.start_all()
         await site.wait_until(-10)
         assert leader.leads

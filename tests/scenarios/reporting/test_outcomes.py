@@ -43,7 +43,7 @@ async def test_a_retry_that_is_given_up_is_a_permanent_failure():
         fleet.failing.add("job")
         node = await fleet.start()
         await fleet.wait_until(1)
-        await node.reload(RETRIED | {"command": "false"})
+        await node.reload(RETRIED | {"enabled": False})
         await fleet.wait_until(50)
         assert list_reports(fleet) == [("onFailure", 1), ("onPermanentFailure", 1)]
 

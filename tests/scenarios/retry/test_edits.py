@@ -27,7 +27,7 @@ async def edit(world, node, how, **keys):
     return await world.start(node.name)
 
 
-@pytest.mark.rotate("setup", "keys")
+@pytest.mark.rotate("setup", "keys", "how")
 @pytest.mark.parametrize("setup", [OneMachine, Guide, Containers, GossipCluster])
 @pytest.mark.parametrize("keys", EDITS.values(), ids=EDITS)
 @pytest.mark.parametrize("how", ["reload", "restart"])
