@@ -12,9 +12,13 @@ class Task:
     name: str
     parent: "Task | None" = None
     runs_all: bool = False
-    repairs_pauses: bool = False
+    skips_pauses: bool = False
     holds: bool = False
     after_failures: int = 1
+
+    @property
+    def repairs_pauses(self):
+        return self.parent.repairs_pauses if self.parent else self.runs_all and not self.skips_pauses
 
     @property
     def chain(self):
@@ -37,7 +41,7 @@ class Task:
             **({"after": names[self.parent]} if self.parent else {"schedule": schedule, "timezone": zone}),
             **({"onFailure": {"retry": retry}} if self.after_failures > 1 else {}),
             **({"onMissed": "run-all"} if self.runs_all else {}),
-            **({"onPaused": "repair"} if self.repairs_pauses else {}),
+            **({"onPaused": "skip"} if self.skips_pauses else {}),
         }
 
 
@@ -47,7 +51,7 @@ def draw_tasks(rng, children):
         {"holds": True},
         {"runs_all": True},
         {"runs_all": True, "holds": True},
-        {"runs_all": True, "repairs_pauses": True},
+        {"runs_all": True, "skips_pauses": True},
     ]
     tasks = [
         Task(f"root{number}", **keys) for number, keys in enumerate([*rng.sample(kinds, 2), {"after_failures": 2}])

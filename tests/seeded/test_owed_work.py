@@ -62,7 +62,8 @@ class Story:
             timing = {"schedule": f"{self.second} */5 * * * * *"}
             timing = timing if step.parent is None else {"after": self.steps[step.parent].name}
             place = {"clusterPolicy": "EveryNode", "onNodes": [step.node]} if step.node else {}
-            jobs.append({"name": step.name, "command": step.command, "onMissed": "run-all"} | timing | place)
+            policies = {"onMissed": "run-all", "onPaused": "skip"}
+            jobs.append({"name": step.name, "command": step.command} | policies | timing | place)
         return jobs
 
     def script(self, process):

@@ -145,7 +145,8 @@ async def test_diff_warns_of_a_second_run(tmp_path, edit, warned):
 )
 @virtual
 async def test_a_pause_names_the_needed_times_that_it_skips_and_their_repair(arguments, warned):
-    async with running("alone", *chain("charge"), step("sync", onMissed="skip")) as (fleet, node):
+    steps = [each | {"onPaused": "skip"} for each in chain("charge")]
+    async with running("alone", *steps, step("sync", onMissed="skip")) as (fleet, node):
         said = (await type_in(node, f"pause {arguments}")).text
         assert re.findall(r"warning: (\w+) needs .* skips (.*);", said) == warned
         await fleet.wait_until(20)

@@ -228,7 +228,7 @@ async def test_an_occurrence_that_an_overlap_drops_is_missed_if_each_is_needed(s
 @with_stores
 @virtual
 async def test_the_audit_names_who_has_left_a_night_out(setup):
-    async with running(setup, *chain()) as (fleet, node):
+    async with running(setup, *(each | {"onPaused": "skip"} for each in chain())) as (fleet, node):
         await fleet.nodes[0].do(Pause("invoice", DUE + 10, "ledger migration", by="ops"))
         await fleet.wait_until(20)
         audit = await type_in(node, "audit")

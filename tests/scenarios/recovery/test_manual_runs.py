@@ -131,7 +131,7 @@ async def test_a_manual_start_warns_of_a_run_whose_gossip_peer_was_lost():
                 patch("click.confirm", partial(_decline, said)),
             ):
                 assert (await type_in(b, "run job")).code == 1
-        assert any("a was lost during a run" in text for text in said)
+        assert any("a was lost during run " in text for text in said)
         assert len(engine.runs) == 1
 
 

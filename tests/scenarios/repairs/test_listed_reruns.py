@@ -17,6 +17,7 @@ from tests.terminal import type_in
 ONCE, THRICE = "0 8 * * *", "0-2 8 * * *"
 EACH = {"onMissed": "run-all", "concurrencyPolicy": "Queue"}
 KEPT = {**EACH, "onPaused": "repair"}
+DROPPED = {**EACH, "onPaused": "skip"}
 rotating = pytest.mark.rotate("setup")
 
 
@@ -159,7 +160,7 @@ async def test_a_blocked_job_outlasts_the_history_of_its_parent(monkeypatch):
 @with_stores
 @pytest.mark.parametrize(
     ("paused", "keys", "repaired"),
-    [("charge", KEPT, 2), ("invoice", KEPT, 3), ("--all", KEPT, 3), ("invoice", EACH, 0), ("invoice", {}, 0)],
+    [("charge", KEPT, 2), ("invoice", EACH, 3), ("--all", EACH, 3), ("invoice", DROPPED, 0), ("invoice", {}, 0)],
 )
 @virtual
 async def test_the_times_of_a_pause_are_to_repair_once_it_is_over(setup, paused, keys, repaired):
@@ -179,7 +180,7 @@ async def test_the_times_of_a_pause_are_to_repair_once_it_is_over(setup, paused,
 @with_stores
 @virtual
 async def test_the_key_revives_no_old_pause_and_outlasts_an_edit(setup):
-    async with running(setup, job("charge", THRICE, **EACH)) as (fleet, node):
+    async with running(setup, job("charge", THRICE, **DROPPED)) as (fleet, node):
         await succeed(node, "pause charge --for 40s")
         await fleet.wait_until(20)
         await deploy(fleet, [job("charge", THRICE, **KEPT)])

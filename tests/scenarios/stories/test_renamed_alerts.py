@@ -163,7 +163,7 @@ async def test_a_chain_is_repaired_in_its_order(setup, names):
 @on_setups(SharingGossip)
 @virtual
 async def test_a_time_that_was_paused_under_the_old_name_is_not_caught_up(setup):
-    job = make_job(schedule="1 8,9 * * *", onMissed="run-all")
+    job = make_job(schedule="1 8,9 * * *", onMissed="run-all", onPaused="skip")
     async with setup(job).running() as site:
         await begin(site)
         await site.running_nodes[0].do(Pause("old", DUE + 1800))
