@@ -16,6 +16,8 @@ from tests.seeded.plan import TTL, WINDOW, Job, Plan
 LOG_FAULTS = frozenset({"log-outage", "log-lossy", "log-slow", "log-mute", "no-room", "full", "cut-off"})
 STATE_FAULTS = frozenset({"state-outage", "state-lossy", "state-slow", "cut-off"})
 AMNESIA = frozenset({"rollback", "new-store"})
+SINGLE_WINDOW = 600
+"""How late a single daemon catches up an occurrence after a restart or a freeze."""
 MISSED = frozenset({"outside-window", "late-resync", "downtime"})
 """The reasons of occurrences that should have run."""
 UNCERTAIN = frozenset({"fate-unknown", "job-not-remembered", "claimed-not-started"})
@@ -471,6 +473,16 @@ class Track:
                 if is_well and (not self.elected or life.led(at, at + seconds)):
                     return life
         return None
+
+    def is_started_by_window(self, run):
+        """Return True for a late run that a single daemon may start without ``onMissed``."""
+        has_window = self.evidence.plan.election is None and run.job.on_missed == "skip"
+        return has_window and run.catch_up and run.start - run.at <= SINGLE_WINDOW
+
+    def waits_in_window(self, at):
+        """Return True if the plan ends before the occurrence's turn, during an older late run of the same restart."""
+        active = (run for run in self.started.values() if run.end == math.inf and not run.life.killed)
+        return any(self.is_started_by_window(run) and run.at < at <= run.life.start for run in active)
 
     def find_leader_in_window(self, at):
         """Return a daemon that could have caught up an occurrence. Only a new log needs the state store for that."""

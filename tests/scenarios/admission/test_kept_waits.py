@@ -396,6 +396,7 @@ async def test_the_child_of_a_skipped_parent_is_missed_unless_the_skip_was_asked
 async def test_a_wait_outlasts_a_restart_although_a_fast_clock_had_skipped_its_time():
     flow = Flow(job("parent", at(100, 200)), child("child", "parent"), job("tick", "*/2 * * * * * *"), state="local")
     flow.lengths["tick"] = 0
+    flow.state_keys = {"catchUpWindow": 0}
     async with flow.running():
         node = await flow.start()
         flow.clock.step_wall(600)

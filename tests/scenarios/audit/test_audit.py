@@ -149,6 +149,7 @@ async def test_an_edit_of_a_frequent_job_that_has_outgrown_its_history_leaves_th
 @virtual
 async def test_the_gaps_of_a_frequent_job_get_one_line_and_no_backfill():
     async with running("alone", *CHAIN[:2], job("hourly", "2 * * * *"), failures={("invoice", 0)}) as (fleet, node):
+        fleet.state_keys = {"catchUpWindow": "1m"}
         for stop, start in ((70, 250), (310, 490)):
             await fleet.wait_until(stop)
             await node.stop()

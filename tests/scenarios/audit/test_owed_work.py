@@ -266,7 +266,7 @@ async def test_a_failure_is_shown_with_its_error():
 async def test_rerun_calls_a_missed_night_missed():
     async with running("alone", step("invoice", onMissed="skip")) as (fleet, node):
         await node.stop()
-        await fleet.wait_until(100)
+        await fleet.wait_until(700)
         node = await fleet.start("a", wait=10)
         assert "(missed: no daemon was running" in (await type_in(node, "rerun invoice --dry-run")).text
 

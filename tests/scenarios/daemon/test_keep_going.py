@@ -168,6 +168,7 @@ async def test_the_times_of_a_job_that_was_left_out_are_caught_up(state, repair,
 @virtual
 async def test_a_job_that_was_left_out_has_missed_its_times_and_keeps_its_history(name, text, job):
     async with Site().running() as site:
+        site.sections["state"] = {"path": str(site.directory), "catchUpWindow": "1m"}
         node = await leave_out(site, name, text)
         assert job in site.read_stream("manifests/a")[-1]["names"], "or the garbage collection deletes its history"
         site.write(name, text)
@@ -210,7 +211,6 @@ async def test_the_commands_say_that_jobs_are_left_out_and_keep_their_work_to_re
 @virtual
 async def test_the_window_starts_no_paused_time_of_a_job_that_a_reload_brings_back(lines):
     async with Site().running() as site:
-        site.sections["state"] = {"path": str(site.directory), "catchUpWindow": "10m"}
         site.write("other.crontab", lines)
         site.write("other.yaml", make_jobs("other", "@manual"))
         files = {"a.yaml": make_jobs("job", "* * * * *"), "a.crontab": "* * * * * paused\n* * * * * free\n"}

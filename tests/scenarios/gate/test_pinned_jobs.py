@@ -57,9 +57,9 @@ async def test_its_failure_is_an_incident_on_every_node_and_one_message():
 
 @pytest.mark.rotate("keys")
 @pytest.mark.parametrize("keys", [PINNED, PATTERN])
-@pytest.mark.parametrize("event", ["killed", "stopped", "never started"])
+@pytest.mark.parametrize(("event", "told_by"), [("killed", 620), ("stopped", 780), ("never started", 1220)])
 @virtual
-async def test_an_occurrence_without_a_node_is_reported_once(keys, event):
+async def test_an_occurrence_without_a_node_is_reported_once_it_cannot_start_late(keys, event, told_by):
     site = Site(job("tape", "*/10 * * * *", alert=ALERT, **keys), **CLUSTER)
     site.at = DUE + 100
     async with site.running():
@@ -73,7 +73,7 @@ async def test_an_occurrence_without_a_node_is_reported_once(keys, event):
         missing = f"no node that matches {keys['onNodes'][0]} is up"
         assert (health.name, health.note, site.messages) == ("blocked", missing, [])
         assert "sees no such node up" in (await a.do(StartRun("tape"))).reason
-        await site.wait_until(620)
+        await site.wait_until(told_by)
         assert missing in template_variables(site.messages[0])["message"]
         await site.wait_until(1300)
         assert (len(site.messages), site.starts) == (1, [])

@@ -101,6 +101,7 @@ def test_a_repeated_gap_adds_only_its_new_occurrences_to_the_counts():
 async def test_the_rows_of_one_outage_cause_one_alert_that_counts_them_all():
     job = {"name": "job", "command": "true", "schedule": "* * * * *", "alert": {"onMissed": True, **REPORT}}
     async with Fleet(job, state="local").running() as fleet:
+        fleet.state_keys = {"catchUpWindow": "1m"}
         node = await fleet.start()
         await fleet.wait_until(10)
         # The pause divides the outage into two rows of missed runs.

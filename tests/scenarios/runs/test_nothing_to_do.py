@@ -318,6 +318,7 @@ async def test_a_manual_run_on_another_node_ends_the_waiting_retry_of_its_time(s
 @virtual
 async def test_a_rerun_settles_a_missed_night():
     async with make_site(OneMachine, [0]).running() as site:
+        site.state_keys = {"catchUpWindow": "1m"}
         (node,) = await site.start_all()
         await site.wait_until(30)
         await node.stop()

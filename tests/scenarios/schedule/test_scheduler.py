@@ -107,7 +107,7 @@ async def test_a_clock_set_forward_two_hours_gives_no_burst_and_one_warning():
         node = await world.play(9.5)
         world.clock.step_wall(7200)
         await anyio.sleep(190)
-        assert [at for _, at in world.offsets()] == [0, 7260, 7320, 7380]
+        assert [at for _, at in world.offsets()] == [0, 7214.5, 7260, 7320, 7380]
         assert len(node.logged("the wall clock was stepped by +7200.0 s")) == 1
         assert [row.skip_reason for row in node.get_rows() if row.outcome is Outcome.SKIPPED] == ["late-resync"]
 

@@ -116,6 +116,7 @@ def judge_survival(evidence):
                 is_old
                 and run.job.on_missed == "skip"
                 and not run.job.queue
+                and not track.is_started_by_window(run)
                 and not _may_have_waited(evidence, run, waits)
             ):
                 yield "started-too-late", f"{run} never waited"

@@ -72,6 +72,7 @@ def _judge_late_starts(evidence, track):
         elif other := _find_decision_without(evidence, run):
             yield "new-job-caught-up", f"{run} started, although the leader of {other} had passed that time without it"
     old = [run for run in runs if run.start - run.at > limit and not track.job.own_reasons]
+    old = [run for run in old if not track.is_started_by_window(run)]
     # A pause holds an occurrence that was due before it.
     old = [run for run in old if not any(map(track.may_be_paused, range(run.at, run.at + limit)))]
     for run in old if track.job.on_missed == "skip" else ():

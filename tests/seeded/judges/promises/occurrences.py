@@ -45,7 +45,7 @@ def judge_fates(evidence):
 
 def _judge_occurrences(track):
     for at in track.owed:
-        if not track.was_attempted(at) and not track.get_skips(at):
+        if not (track.was_attempted(at) or track.get_skips(at) or track.waits_in_window(at)):
             is_up = any(life.start < at < min(life.end, life.stopping) for life in track.lives)
             kind = "no-fate" if is_up else "no-fate-while-down"
             if not track.claimed and track.evidence.find_episodes({"clock"}, at, at, track.node):
