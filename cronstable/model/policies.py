@@ -164,7 +164,8 @@ class AlertPolicy:
 
     The first message waits until ``after_failures`` occurrences have failed in a row.
     ``group_interval`` applies to failures, and ``miss_interval`` to misses and stuck runs. 0 means no groups.
-    ``on_old_missed``: a miss that a starting daemon finds in the history opens an alert too.
+    ``equates_misses``: the file says ``onMissed: true``. A miss from before a restart then opens an alert too, and the
+    alert of a miss also stands for the failures after it.
     """
 
     reporters: Mapping[str, Any]
@@ -173,7 +174,7 @@ class AlertPolicy:
     after_failures: int
     group_interval: Seconds = 0.0
     miss_interval: Seconds = 0.0
-    on_old_missed: bool = False
+    equates_misses: bool = False
 
     @property
     def longest_interval(self) -> Seconds:
@@ -196,6 +197,5 @@ def read_alert_policy(section: object, *, may_group: bool = True) -> AlertPolicy
         int(section.get("afterFailures", 1)),
         group_interval=section.get("groupInterval", 0.0) if may_group else 0.0,
         miss_interval=section.get("groupInterval", MISS_INTERVAL) if may_group else 0.0,
-        # Without the key, a node of 2.10 records a miss and opens no alert. An upgrade must not send those.
-        on_old_missed=section.get("onMissed", False),
+        equates_misses=section.get("onMissed", False),
     )

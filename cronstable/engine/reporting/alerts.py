@@ -43,6 +43,7 @@ from cronstable.engine.reporting.rules.alerts import (
     note_failed_time,
     recount,
     tell,
+    tell_failure_after_misses,
 )
 from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
@@ -180,7 +181,8 @@ class AlertSender(RunObserver):
             earlier = [each for each in rows if each.finished_at <= record.finished_at]
             known = count_failed(earlier, with_missed=policy.on_missed, needs_time=self._needs_time(job))
             is_final = event == "onPermanentFailure"
-            return add_failure(incident, row, job.options, policy, self._now(), final=is_final, known=known)
+            incident = add_failure(incident, row, job.options, policy, self._now(), final=is_final, known=known)
+            return tell_failure_after_misses(incident, policy, self._now()) if is_final else incident
 
         self._submit(job, change, record)
 

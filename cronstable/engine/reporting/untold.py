@@ -220,8 +220,9 @@ class UntoldFinder:
         policy = get_alert_policy(job.options)
         if policy is None or not self._alerts.is_alerting_miss(job, row):
             return False
-        if policy.on_old_missed or request is None or request.event is _Event.TURNED_ON:
+        if policy.equates_misses or request is None or request.event is _Event.TURNED_ON:
             return True
+        # A node of 2.10 records such a miss and opens no alert. An upgrade must not send those.
         return request.event is _Event.UNMUTED and self._was_muted(job, row)
 
     def _was_muted(self, job: Job, row: RunRecord) -> bool:

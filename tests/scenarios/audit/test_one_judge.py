@@ -113,7 +113,7 @@ async def test_a_job_that_has_lost_run_all_owes_only_its_earlier_times_and_recov
 
 
 @virtual
-async def test_the_time_of_a_lost_node_counts_without_a_row_and_sends_no_alert():
+async def test_the_time_of_a_lost_node_counts_and_alerts_without_a_row():
     clean = job("clean", "0 8 * * *", clusterPolicy="EveryNode", onNodes=["b"], alert=REPORT, **EACH)
     async with running("shared store", clean) as (fleet, node):
         await fleet.wait_until(-10)
@@ -121,7 +121,7 @@ async def test_the_time_of_a_lost_node_counts_without_a_row_and_sends_no_alert()
         for second, count in (50, 0), (65, 1):
             await fleet.wait_until(second)
             await expect_everywhere(fleet, count)
-        assert fleet.messages == []
+        assert [message.record.skip_reason for message in fleet.messages] == ["downtime"]
 
 
 @virtual

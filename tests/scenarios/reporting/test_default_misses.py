@@ -46,6 +46,19 @@ async def test_misses_share_their_messages_and_failures_do_not():
         assert take(fleet) == [("failing", 1)] * 3
 
 
+@pytest.mark.parametrize(("alert", "expected"), [({}, ["Cron job 'job-0' has failed"]), ({"onMissed": True}, [])])
+@virtual
+async def test_the_alert_of_a_miss_does_not_hide_the_next_failure(alert, expected):
+    async with make_fleet(1, **alert).running() as fleet:
+        node = await miss_one_run(fleet)
+        assert take(fleet) == [("failing", 1)]
+        fleet.failing = {"job-0"}
+        for _ in range(2):
+            await type_in(node, "run job-0")
+            await anyio.sleep(15)
+        assert [template_variables(message)["subject"] for message in fleet.messages] == expected
+
+
 @virtual
 async def test_a_written_interval_of_zero_sends_each_miss_at_once():
     async with make_fleet(3, groupInterval=0).running() as fleet:

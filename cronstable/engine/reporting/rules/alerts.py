@@ -9,6 +9,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
+from cronstable.model.decision import STUCK
 from cronstable.model.job import JobOptions, Json
 from cronstable.model.job_state import add_failed_time, count_failed, is_tolerated
 from cronstable.model.policies import AlertPolicy
@@ -127,6 +128,15 @@ def add_failure(
     if not incident.messages and not is_tolerated(options, ended, runs, policy.after_failures):
         return _send(replace(incident, kind="failing"), policy, now)
     return send_if_due(incident, policy, now)
+
+
+def tell_failure_after_misses(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
+    """Send the final failure that was just counted, if the alert has told only of misses. It has another cause."""
+    has_misses = any(reason != STUCK for _, reason, _ in incident.gaps)
+    if policy.equates_misses or not has_misses or incident.missed < policy.after_failures:
+        return incident
+    is_first = incident.occurrences - incident.missed == policy.after_failures
+    return _send(replace(incident, kind="failing"), policy, now) if is_first else incident
 
 
 class MissedRow(Struct, frozen=True):
