@@ -1,4 +1,4 @@
-"""Missed runs are counted, and are failures for a job with ``alert.onMissed``."""
+"""Missed runs are counted, and are failures unless ``alert.onMissed`` is false."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -35,8 +35,8 @@ async def miss_five_runs(fleet):
 
 @pytest.mark.parametrize("on_missed", [False, True])
 @virtual
-async def test_missed_runs_are_counted_and_alert_only_on_request(on_missed):
-    job = make_job(**({"onMissed": True} if on_missed else {}))
+async def test_missed_runs_are_counted_and_alert_unless_that_is_turned_off(on_missed):
+    job = make_job(**({} if on_missed else {"onMissed": False}))
     async with Fleet(job, election="claims", state="shared", at=DUE - 30).running() as fleet:
         node = await miss_five_runs(fleet)
         counts = node.snapshot().tally.jobs["job"]
