@@ -187,7 +187,7 @@ def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator
         remedy = "rename it first, and reuse the name in a later edit, when the run has ended"
         yield f"{old}: its work moves to {new}, but that is no rename while the name is in use; {effect}; {remedy}"
     for entry in entries:
-        name = entry.get("name")
+        name = str(entry.get("name"))
         retry = entry.get("retry")
         if isinstance(retry, dict) and (name in difference.removed or _ends_retry(edited.get(name), retry["attempt"])):
             yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"

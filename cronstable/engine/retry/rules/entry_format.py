@@ -46,9 +46,7 @@ def decode_entry(entry: Mapping[str, Json]) -> tuple[str, Handoff] | None:
     found = decode_as(_RetryEntry, entry.get("v"))
     if found is None or found.attempt < 1:
         return None
-    times = found.not_before, found.armed_at, found.requested_for
-    rest = found.failed, found.params, found.started_by, found.round_start, found.line_key, found.is_pinned
-    planned = PlannedAttempt(found.attempt, found.first_run_id, found.scheduled_at, found.job_digest, *times, *rest)
+    planned = PlannedAttempt(**{name: getattr(found, name) for name in PlannedAttempt.__struct_fields__})
     return found.job, Handoff(planned, found.node, "", found.armed_at, found.revoked_tokens)
 
 

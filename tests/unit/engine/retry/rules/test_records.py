@@ -20,6 +20,7 @@ from cronstable.engine.retry.rules.decisions import (
     decide_at_startup,
     decide_in_scan,
 )
+from cronstable.engine.retry.rules.entry_format import decode_entry, encode_entry
 from cronstable.engine.retry.rules.records import (
     FailedRun,
     Handoff,
@@ -138,6 +139,13 @@ def boot(record: Pending = MINE, facts: JobFacts = FACTS, now: float = NOW, boot
 @pytest.mark.parametrize(("ahead", "delay"), [(5.0, 5.0), (0.0, 0.0), (-3600.0, 0.0), (3600.0, FACTS.policy.longest)])
 def test_own_attempt_resumes_at_its_time_capped_by_the_policy(ahead: float, delay: float) -> None:
     assert boot(replace(MINE, planned=replace(PLACE, not_before=NOW + ahead))) == Rearm(delay)
+
+
+@pytest.mark.parametrize("fields", [{"round_start": 5}, {"line_key": "a.b.c.0.1"}, {"is_pinned": True}])
+def test_a_record_and_an_entry_keep_what_an_edit_needs(fields: dict[str, Any]) -> None:
+    record = replace(MINE, planned=replace(PLACE, **fields))
+    assert decode(encode(record)) == record
+    assert decode_entry(encode_entry("job", record))[1].planned == record.planned
 
 
 SETTLED_BY = [
