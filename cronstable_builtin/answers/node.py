@@ -67,7 +67,7 @@ class StateJson(TypedDict):
     topology: str | None
     location: str | None
     error: str | None
-    on_store_unavailable: Annotated[str, one_of("default", "degrade", "fail-closed")]
+    on_store_unavailable: Annotated[str, one_of("degrade", "fail-closed")]
     pending_writes: int
     dropped_writes: dict[str, int]
     operations: dict[str, OperationsJson]

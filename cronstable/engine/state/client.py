@@ -157,7 +157,6 @@ class StateClient:
             warning=self._store_warning,
             max_runs_per_job=self.policy.max_runs_per_job,
             fail_closed=self.policy.fail_closed,
-            degrades=self.policy.section.get("onStoreUnavailable") == "degrade",
             is_default=self.policy.is_default,
             pending=len(self._queue),
             dropped=MappingProxyType(dict(self._dropped)),

@@ -65,7 +65,6 @@ class StateStatus:
     ``write_error``: why the latest write failed, or None. A full store can be open and still refuse writes.
     ``warning``: the latest result of the store's ``find_warning``, or None.
     ``max_runs_per_job``: the number of rows that a job's history keeps, or None if it keeps all.
-    ``fail_closed``, ``degrades``: ``onStoreUnavailable`` has that value. Without the key, both are False.
     ``is_default``: the configuration has no ``state`` section, and the store is in the daemon's state directory.
     """
 
@@ -85,7 +84,6 @@ class StateStatus:
     write_error: str | None = None
     warning: str | None = None
     max_runs_per_job: int | None = None
-    degrades: bool = False
     is_default: bool = False
 
 

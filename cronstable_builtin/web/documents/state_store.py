@@ -15,7 +15,7 @@ def describe_state(state: StateStatus) -> StateJson:
         "topology": None if info is None else info.topology.value,
         "location": None if info is None else info.location,
         "error": state.error,
-        "on_store_unavailable": _name_outage_policy(state),
+        "on_store_unavailable": "fail-closed" if state.fail_closed else "degrade",
         "max_runs_per_job": state.max_runs_per_job,
         "pending_writes": state.pending,
         "dropped_writes": dict(state.dropped),
@@ -26,9 +26,3 @@ def describe_state(state: StateStatus) -> StateJson:
         "throttled": {"count": state.throttled, "seconds": round(state.throttle_wait, 6)},
         "workers": {"capacity": state.workers, "inflight": state.inflight, "peak": state.peak},
     }
-
-
-def _name_outage_policy(state: StateStatus) -> str:
-    if state.fail_closed:
-        return "fail-closed"
-    return "degrade" if state.degrades else "default"
