@@ -245,6 +245,19 @@ def has_on_paused(options: JobOptions) -> bool:
     return "onPaused" in options.raw and "onPaused" not in options.overridden
 
 
+def only_shows_stdout(options: JobOptions) -> bool:
+    """Return True if the job's stdout is masked, searched and shown by ``logs``, but is neither reported nor archived.
+
+    That is the default. A written ``captureStdout``, a log store or a runner's own default replaces it.
+    """
+    return options.is_stdout_implied and not options.capture_stdout
+
+
+def reads_stdout(options: JobOptions) -> bool:
+    """Return True unless the job has ``captureStdout: false``."""
+    return options.capture_stdout or options.is_stdout_implied
+
+
 def get_alert_policy(options: JobOptions) -> AlertPolicy | None:
     """Return the settings of ``alert``, or None if the job sends no alerts."""
     if not options.has_alert:

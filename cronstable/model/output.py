@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from cronstable.model.job import MASK_KEY, JobOptions
+from cronstable.model.job import MASK_KEY, JobOptions, only_shows_stdout, reads_stdout
 from cronstable.model.runs import RunRecord
 
 OUTPUT_TAIL: Final = 16 * 1024
@@ -22,19 +22,6 @@ ADD_LOGS: Final = "add a `logs` section to keep whole logs"
 
 _SHORTENED: Final = re.compile(r"\[\.{4} [0-9]+ (lines|characters) discarded \.{3}\]")
 _CUT_NOTICE: Final = re.compile(r"\[\.\.\. [0-9]{1,20} bytes cut \.\.\.\]\n")
-
-
-def only_shows_stdout(options: JobOptions) -> bool:
-    """Return True if the job's stdout is masked, searched and shown by ``logs``, but is neither reported nor archived.
-
-    That is the default. A written ``captureStdout``, a log store or a runner's own default replaces it.
-    """
-    return options.is_stdout_implied and not options.capture_stdout
-
-
-def reads_stdout(options: JobOptions) -> bool:
-    """Return True unless the job has ``captureStdout: false``."""
-    return options.capture_stdout or options.is_stdout_implied
 
 
 def needs_raw_output(options: JobOptions) -> bool:

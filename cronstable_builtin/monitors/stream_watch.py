@@ -18,9 +18,8 @@ from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL
 from cronstable.model.clock import Clock, time_until_next_tick
 from cronstable.model.cluster_runs import MIN_STUCK_SECONDS, STUCK_FACTOR
 from cronstable.model.decision import STUCK
-from cronstable.model.job import Job
+from cronstable.model.job import Job, reads_stdout
 from cronstable.model.log_fields import about_run
-from cronstable.model.output import reads_stdout
 from cronstable.model.printable import format_count, format_names
 from cronstable.model.rows import make_skipped_row
 from cronstable.plugin.contract.cluster_runs import ClusterRuns

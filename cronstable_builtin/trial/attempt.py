@@ -30,9 +30,8 @@ from cronstable.engine.runs.masking import SecretReader
 from cronstable.engine.runs.prepare import add_date, prepare, select_inherited
 from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
-from cronstable.model.job import MASK, Job
+from cronstable.model.job import MASK, Job, reads_stdout
 from cronstable.model.job_names import JobNames
-from cronstable.model.output import reads_stdout
 from cronstable.model.redaction import is_secret_variable
 from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger

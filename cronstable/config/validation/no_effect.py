@@ -12,8 +12,7 @@ from cronstable.config.jobs import JobCollector
 from cronstable.config.merge import Layer
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.model.finding import KeyPath, Problem, Severity
-from cronstable.model.job import Job, JobOptions, Json
-from cronstable.model.output import reads_stdout
+from cronstable.model.job import Job, JobOptions, Json, reads_stdout
 from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, OnLeaseLost, OnMissed, read_retry_policy
 from cronstable.plugin.manager import Plugins
 

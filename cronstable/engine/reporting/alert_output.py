@@ -9,8 +9,8 @@ from typing import Final
 import anyio
 
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Job
-from cronstable.model.output import only_shows_stdout, shorten_output
+from cronstable.model.job import Job, only_shows_stdout
+from cronstable.model.output import shorten_output
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.cluster_runs import read_last_output
 from cronstable.plugin.contract.host import Host

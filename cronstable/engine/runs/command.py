@@ -26,8 +26,8 @@ from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner, O
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.job import only_shows_stdout
 from cronstable.model.log_fields import about_run
-from cronstable.model.output import only_shows_stdout
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads

@@ -13,8 +13,7 @@ from attrs import define
 from cronstable.config.envfile import EnvFileError, read_env_file
 from cronstable.engine.journal.request import RunRequest
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.job import Job, JobOptions, Json
-from cronstable.model.output import reads_stdout
+from cronstable.model.job import Job, JobOptions, Json, reads_stdout
 from cronstable.model.printable import strip_controls
 from cronstable.model.redaction import Mask, find_secret_sources, is_secret_variable
 from cronstable.plugin.contract.notifier import Message, Report

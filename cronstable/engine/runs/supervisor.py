@@ -20,8 +20,9 @@ from cronstable.engine.runs.rules.outcome import choose_outcome, find_fail_reaso
 from cronstable.engine.runs.rules.output_search import OutputSearch
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.error_line import find_error_line
+from cronstable.model.job import only_shows_stdout
 from cronstable.model.log_fields import about_run
-from cronstable.model.output import WITHHELD, needs_raw_output, only_shows_stdout
+from cronstable.model.output import WITHHELD, needs_raw_output
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord, name_skip_reason
 from cronstable.plugin.contract.runner import RunEnd, Runner

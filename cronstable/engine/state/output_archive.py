@@ -12,8 +12,8 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
-from cronstable.model.job import Job, Json
-from cronstable.model.output import WITHHELD, choose_output, only_shows_stdout
+from cronstable.model.job import Job, Json, only_shows_stdout
+from cronstable.model.output import WITHHELD, choose_output
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 
 MAX_ARCHIVED_BYTES: Final = 384 * 1024
