@@ -112,10 +112,14 @@ async def connect(settings: Settings, host: Host) -> Connection:
     try:
         connection = await (_open(attempts[0]) if len(attempts) == 1 else _open_first(attempts))
     except (psycopg.Error, StoreUnavailable) as error:
+        # libpq gives a failed connection no code, so only its text tells the cause.
+        if "does not match host name" in str(error):
+            raise StoreUnavailable(f"{describe_error(error)}; connect by a name that the certificate has") from None
         if "certificate verify failed" not in str(error):
             raise
         cas = await host.threads.run(lambda: describe_cas(_choose_ca(settings)), timeout=FILE_TIMEOUT, lane="tls")
-        raise StoreUnavailable(f"{describe_error(error)}; {cas}") from None
+        remedy = "give the server's CA or its self-signed certificate as tls.ca"
+        raise StoreUnavailable(f"{describe_error(error)}; {cas}; {remedy}") from None
     connection.has_alternatives = len(attempts) > 1
     try:
         await ensure_tables(connection.run, settings, host)
