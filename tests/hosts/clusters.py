@@ -21,18 +21,22 @@ def start_postgres(database):
 
 
 def set_up_postgres(lab, name="db"):
-    """Add the host ``lab.database``, with TLS and a password. Return the nodes' sections."""
+    """Add the host ``lab.database``, with TLS and a password. Return the nodes' sections.
+
+    The self-signed certificate is copied to ``NAME.pem`` in the records.
+    """
     (lab.database,) = lab.add(name)
-    create_files = """
+    create_files = f"""
         initdb --no-sync -D pg -U postgres -A trust
         echo 'hostssl all all all scram-sha-256' >>pg/pg_hba.conf
-        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout pg/server.key -out pg/server.crt
+        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={name} -keyout pg/server.key -out pg/server.crt
     """
     create_role = """
         psql -h /tmp -U postgres -c "CREATE ROLE cronstable LOGIN PASSWORD 'change-me'"
         psql -h /tmp -U postgres -c 'CREATE DATABASE cronstable OWNER cronstable'
     """
     run_as_postgres(lab.database, create_files)
+    lab.database.sh(f"install -m 644 /var/lib/cronstable/pg/server.crt {RECORDS}/{name}.pem")
     start_postgres(lab.database)
     run_as_postgres(lab.database, create_role)
     store = {"url": f"postgresql://cronstable@{name}/cronstable?sslmode=require", "password": {"value": "change-me"}}

@@ -13,7 +13,7 @@ from tests.hosts.guest import TOOLS
 from tests.hosts.lab import PATIENCE, RECORDS, call, make_job, sh
 from tests.hosts.machines import Machine
 from tests.integration.daemon import wait_until
-from tests.packaging.pages import REPO, read_blocks
+from tests.packaging.pages import DEBIAN_CERTIFICATE, REPO, is_leader_change, read_blocks
 
 LIBRARIES = TOOLS.parent / "libraries"
 GUIDE = read_blocks("docs/install/production.md")
@@ -35,6 +35,11 @@ def download_libraries():
     )
 
 
+def relocate_certificate(block):
+    """Let ``scp`` take a database's certificate from the records, because its host has no sshd."""
+    return re.sub(rf"(\w+):{DEBIAN_CERTIFICATE}", rf"{RECORDS}/\1.pem", block)
+
+
 def expect_each_second_once(lab):
     now = time.time()
     wait_until(lambda: lab.list_starts("second")[-1].due > now + 3, PATIENCE, "further runs")
@@ -51,7 +56,9 @@ class _IndexAndChat(BaseHTTPRequestHandler):
         self._answer((LIBRARIES / name).read_bytes() if name.endswith(".whl") else links.encode())
 
     def do_POST(self):
-        self.server.site.messages.append(json.loads(self.rfile.read(int(self.headers["Content-Length"])))["text"])
+        text = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["text"]
+        if not is_leader_change(text):
+            self.server.site.messages.append(text)
         self._answer(b"")
 
     def _answer(self, body):
@@ -65,7 +72,10 @@ class _IndexAndChat(BaseHTTPRequestHandler):
 
 
 class Site:
-    """The user ``admin`` sits at ``laptop``, and has SSH and sudo on the ``nodes``."""
+    """The user ``admin`` sits at ``laptop``, and has SSH and sudo on the ``nodes``.
+
+    ``messages`` has what the chat has received, except for the changes of the leader.
+    """
 
     def __init__(self, lab):
         self.requests, self.messages, self.output = [], [], ""
@@ -101,6 +111,8 @@ class Site:
         """Follow that section of the guide, and do the editor's part."""
         self.type_in("editor() { :; }\n" + GUIDE["Write the configuration"][0], folder=checkout)
         self.write("secrets/database", "change-me\n")
+        if (certificate := RECORDS / "db.pem").exists():
+            self.write("database.pem", certificate.read_text())
         self.write("secrets/webhook", f"{self.webhook}\n")
         self.share_token()
 

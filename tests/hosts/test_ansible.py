@@ -149,9 +149,9 @@ def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
     site.type_in("echo '    cronstable_wheels: wheels' >> ~/site/inventory.yml")
     site.requests.clear()
     # Only the new version knows this event.
-    site.type_in(f"echo '    - new_event' >>{FOLDER}/_common.yaml")
+    site.type_in(f"echo '    - new_event' >>{FOLDER}/common.yaml")
     before = site.describe_nodes()
-    plan = site.deploy("--check --limit node-b -e cronstable_guard=true")
+    plan = site.deploy("--check --limit node-b")
     assert f"NOT CONFIRMED (node-b): The code changes from {LAST_RELEASE} (installed by hand) to {NEW_VERSION}" in plan
     assert site.describe_nodes() == before
 
@@ -202,7 +202,7 @@ def test_a_gossip_cluster_gets_a_plugin_and_its_job_in_one_deployment(lab):
     leader, processes = wait_for_leader(site.nodes), site.list_processes()
     leader.sh("cronstable run long")
     site.write("backup.yaml", {"include": ["_common.yaml"], "jobs": [make_job("backup", "@yearly")]})
-    plugins = f"-e '{{cronstable_plugins: [gossip, fs, notify-webhook]}}' -e cronstable_confirm=code:{__version__}"
+    plugins = "-e '{cronstable_plugins: [gossip, fs, notify-webhook]}'"
     assert "still has active runs" in site.deploy(f"{plugins} -e cronstable_run_timeout=5", fails=True)
     assert [each in processes for each in site.list_processes()] == [node is leader for node in site.nodes]
     (RECORDS / "finish").touch()

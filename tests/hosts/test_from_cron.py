@@ -6,7 +6,7 @@ import pytest
 
 from tests.hosts.clusters import set_up_postgres
 from tests.hosts.lab import PATIENCE, RECORDS, make_job
-from tests.hosts.sites import FOLDER, Site, expect_each_second_once
+from tests.hosts.sites import FOLDER, Site, expect_each_second_once, relocate_certificate
 from tests.integration.daemon import wait_until
 from tests.packaging.pages import read_blocks
 
@@ -19,7 +19,7 @@ PAGE = read_blocks("docs/install/from-cron-to-a-cluster.md")
 def relocate(block):
     """Use the lab's names. Its machines have no ``make``, whose target only calls this script."""
     block = re.sub(r"make install(.*)", r"env \1 python3 packaging/install.py", block)
-    return block.replace("web1", "node-a").replace("web2", "node-b")
+    return relocate_certificate(block).replace("web1", "node-a").replace("web2", "node-b")
 
 
 def test_the_role_takes_over_servers_that_have_left_cron(lab):

@@ -7,7 +7,7 @@ import pytest
 
 from tests.hosts.clusters import run_as_postgres, set_up_postgres, wait_for_leader
 from tests.hosts.lab import PATIENCE, RECORDS, make_job
-from tests.hosts.sites import Site
+from tests.hosts.sites import Site, relocate_certificate
 from tests.integration.daemon import wait_until
 from tests.packaging.pages import REPO, read_blocks
 
@@ -52,7 +52,7 @@ def test_no_night_is_charged_twice_and_the_next_one_runs(lab):
 
     set_up_postgres(lab, "db2")
     type_on(lab.database, "dropdb cronstable; dropuser cronstable\n" + PAGE["2. Restore the dump"][0])
-    site.type_in(*PAGE["3. Deploy the new address"])
+    site.type_in(relocate_certificate(*PAGE["3. Deploy the new address"]))
     leader = wait_for_leader(site.nodes)
     assert wait_for_night() > forgotten
     assert sum("has forgotten" in text for text in site.messages) == 1

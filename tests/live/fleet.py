@@ -33,11 +33,11 @@ ROUNDS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "1"))
 PER_SECOND = "* * * * * * *"
 
 
-def get(port: int, path: str, timeout: float = 5.0) -> tuple[int, bytes] | None:
+def get(port: int, path: str, timeout: float = 5.0, token: str | None = None) -> tuple[int, bytes] | None:
     """Send a GET request and return status and body, or None if there is no answer."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
     try:
-        connection.request("GET", path)
+        connection.request("GET", path, headers={"Authorization": f"Bearer {token}"} if token else {})
         answer = connection.getresponse()
         return answer.status, answer.read()
     except (OSError, http.client.HTTPException):

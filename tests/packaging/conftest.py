@@ -16,7 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.pages import Shell
+from tests.live.backends import create_postgres
+from tests.packaging.pages import Shell, is_leader_change
 from tests.wheels import build_source_archive, build_wheel
 
 Wheels = Mapping[str, Path]
@@ -118,19 +119,39 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 
 
 @pytest.fixture
+def database(free_ports, tmp_path):
+    """A PostgreSQL server that asks all roles but ``postgres`` for a password, over TLS.
+
+    Its certificate is ``~/server.pem``. Like Debian's, it is self-signed and no CA.
+    """
+    extensions = "-addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+    command = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db {extensions} -keyout server.key -out server.pem"
+    succeed([*command.split()], cwd=tmp_path)
+    with create_postgres(free_ports, ssl="on", ssl_cert_file="../server.pem", ssl_key_file="../server.key") as server:
+        for name in ("server.pem", "server.key"):
+            server.write_file(name, (tmp_path / name).read_text())
+        server.write_file("data/pg_hba.conf", "host all postgres all trust\nhostssl all all all scram-sha-256\n")
+        server.start()
+        yield server
+
+
+@pytest.fixture
 def chat(free_ports):
-    """A webhook. ``texts`` holds each message, and ``subjects`` its first line."""
+    """A webhook. ``texts`` holds each alert, and ``subjects`` its first line. ``elections`` has the new leaders."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
             text = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["text"]
-            server.texts.append(text)
-            server.subjects.append(text.splitlines()[0])
+            if is_leader_change(text):
+                server.elections.append(text)
+            else:
+                server.texts.append(text)
+                server.subjects.append(text.splitlines()[0])
             self.send_response(204)
             self.end_headers()
 
     with HTTPServer(("127.0.0.1", *free_ports(1)), Handler) as server:
-        server.texts, server.subjects = [], []
+        server.texts, server.subjects, server.elections = [], [], []
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield server
         server.shutdown()

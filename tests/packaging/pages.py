@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 REPO = Path(__file__).parents[2]
+DEBIAN_CERTIFICATE = "/etc/ssl/certs/ssl-cert-snakeoil.pem"
 
 slow_install = pytest.mark.skipif(
     not os.environ.get("CRONSTABLE_INSTALL_TESTS"), reason="it creates a whole installation: make test-install"
@@ -23,6 +24,11 @@ def read_blocks(page):
     _, *parts = re.split(r"^##+ (.*)\n", (REPO / page).read_text(encoding="utf-8"), flags=re.MULTILINE)
     found = (re.findall(r"```sh\n(.*?)```", text, re.DOTALL) for text in parts[1::2])
     return {heading: blocks for heading, blocks in zip(parts[::2], found, strict=True) if blocks}
+
+
+def is_leader_change(message):
+    """Return True for the message that each election sends to the chat, also in a healthy cluster."""
+    return bool(re.search(r"node \S+ (became|is no longer) the leader", message.partition("\n")[0]))
 
 
 class Shell(contextlib.AbstractContextManager):

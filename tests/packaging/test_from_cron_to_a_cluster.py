@@ -14,8 +14,7 @@ from datetime import datetime
 import pytest
 
 from tests.integration.daemon import wait_until
-from tests.live.backends import create_postgres
-from tests.packaging.pages import REPO, Shell, read_blocks
+from tests.packaging.pages import DEBIAN_CERTIFICATE, REPO, Shell, read_blocks
 
 pytestmark = pytest.mark.integration
 
@@ -60,7 +59,7 @@ cronstable switch from-cron && systemctl enable --now cronstable
 """
 SSH = """
 ssh() { tar -cC ~/$1/disk/upper cronstable.d; }
-scp() { cp $1 $2 ~/${3%:}; }
+scp() { if [ $1 = -rp ]; then cp $1 $2 ~/${3%:}; else cp ~/server.pem $2; fi; }
 """
 
 
@@ -101,13 +100,10 @@ def servers(tmp_path):
         yield [Server(name, tmp_path, stack) for name in SERVERS]
 
 
-@pytest.fixture
-def database(shell, free_ports):
-    with create_postgres(free_ports) as server:
-        server.start()
-        shell.run(f"export PGHOST=127.0.0.1 PGPORT={server.port} PGUSER=postgres", 'sudo() { "${@:3}"; }')
-        shell.run(*read_blocks("docs/install/production.md")["Create the database"])
-        yield server
+def create_database(shell, database):
+    (block,) = read_blocks("docs/install/production.md")["Create the database"]
+    shell.run(f"export PGHOST=127.0.0.1 PGPORT={database.port} PGUSER=postgres", 'sudo() { "${@:3}"; }')
+    shell.run(block.replace(DEBIAN_CERTIFICATE, "~/server.pem"))
 
 
 def read_ledger(folder):
@@ -139,8 +135,8 @@ def test_the_join_changes_nothing_and_one_edit_lets_a_job_fail_over(database, se
 
     for server in servers:
         server.run(*PAGE["Prepare"])
-    address = f"127.0.0.1:{database.port}/cronstable"
-    collect = PAGE["Collect the files"][0].replace("db/cronstable?sslmode=require", address)
+    create_database(shell, database)
+    collect = PAGE["Collect the files"][0].replace("@db/", f"@127.0.0.1:{database.port}/")
     shell.run(SSH, collect.replace("&database", "\n   ttl: 3\n   <<: &database"), copy)
     for block in (migrate, *PAGE["Deploy"]):
         for server in servers:

@@ -133,11 +133,13 @@ def follow_the_first_commands(shell, checkout, port):
     address = re.search(r"dashboard: +http://(\S+)/", said)[1]
     shell.run(f"sed -i s/{address}/127.0.0.1:{port}/ ~/jobs/cronstable.yaml", f"{START} & DAEMON=$!")
     shell.wait_for("cronstable works")
+    token = re.search(r"/#token=(\S+)", said)[1]
     deadline = time.monotonic() + 60
-    while '"success"' not in str(get(port, "/jobs/welcome/runs")):
+    while '"success"' not in str(answer := get(port, "/jobs/welcome/runs", token=token)):
         assert time.monotonic() < deadline, shell.output
         threading.Event().wait(0.05)
-    assert json.loads(get(port, "/jobs/welcome/runs")[1])["runs"][0]["outcome"] == "success"
+    assert json.loads(answer[1])["runs"][0]["outcome"] == "success"
+    assert get(port, "/jobs/welcome/runs")[0] == 401
     assert get(port, "/")[0] == 200
 
 

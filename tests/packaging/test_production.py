@@ -6,11 +6,10 @@ import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
-import trustme
 
 from tests.integration.daemon import wait_until
-from tests.live.backends import create_postgres
 from tests.packaging.machines import NODES, Reader
+from tests.packaging.pages import DEBIAN_CERTIFICATE
 
 pytestmark = pytest.mark.integration
 
@@ -22,16 +21,6 @@ PAGES = (
 )
 
 
-@pytest.fixture
-def database(free_ports):
-    """A server that asks all roles but ``postgres`` for a password, over TLS."""
-    with create_postgres(free_ports, ssl="on", ssl_cert_file="../tls", ssl_key_file="../tls") as server:
-        server.write_file("tls", trustme.CA().issue_cert("db").private_key_and_cert_chain_pem.bytes().decode())
-        server.write_file("data/pg_hba.conf", "host all postgres all trust\nhostssl all all all scram-sha-256\n")
-        server.start()
-        yield server
-
-
 def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, free_ports, tmp_path):
     now = datetime.now(UTC)
     days = {f"2026-11-{30 - i}": f"{now - timedelta(days=1 + i):%F}" for i in range(3)}
@@ -39,6 +28,8 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     hour = 2 if now.hour > 3 else 12
     replacements = {
         "@db/": f"@127.0.0.1:{database.port}/",
+        DEBIAN_CERTIFICATE: "~/server.pem",
+        "/etc/cronstable.d/database.pem": '"${HOME}/${NODE}/etc/cronstable.d/database.pem"',
         "https://chat.example.org": f"http://127.0.0.1:{chat.server_port}",
         "*:8080": "127.0.0.1:${PORT}",
         "  postgres: &database": "  nodeName: ${NODE}\n  postgres: &database",
@@ -52,10 +43,11 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     reader = Reader(shell, tmp_path, free_ports(4), replacements, PAGES)
     shell.run(f"export PGHOST=127.0.0.1 PGPORT={database.port} PGUSER=postgres")
 
-    reader.follow("Create the database")
+    printed = reader.follow("Create the database")
     for node in NODES:
         reader.install(node)
     reader.write_site()
+    (tmp_path / "site/cronstable.d/database.pem").write_text(printed)
     reader.follow("Deploy", without="ansible-playbook")
     for node in NODES:
         assert re.fullmatch(r".*: valid, 1 job\n", reader.follow("Copy the files", on=node))
@@ -112,4 +104,5 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
 
     assert chat.subjects == ["Cron job 'export' has failed", "Cron job 'export' has recovered"]
     assert f"http://{leader}:8080/#/jobs/" in chat.texts[0], "an alert links to the node that sends it"
+    assert f"node {leader} became the leader" in "".join(chat.elections)
     assert not reader.unused

@@ -1,8 +1,9 @@
 cluster:                        # elects the leader, which starts the runs
   backend: postgres
   postgres: &database
-    url: postgresql://cronstable@db/cronstable?sslmode=require
+    url: postgresql://cronstable@db/cronstable
     password: {fromFile: secrets/database}
+    tls: {ca: /etc/cronstable.d/database.pem}
 state:                          # keeps history, retries and alerts
   backend: postgres
   postgres: *database
