@@ -27,9 +27,9 @@ _WORDING: Final[Mapping[str, str]] = {
     Code.QUEUE_FULL: "{job} is running, and another run is already queued",
     Code.ALREADY_RUNNING: "{job} is already running and its concurrencyPolicy is Forbid",
     Code.SLOT_HELD: "{node} runs {job}, and its concurrencyScope is cluster",
-    Code.RUNNING_ELSEWHERE: "{job} is already running on {nodes} (run {run}), "
-    "and its concurrencyPolicy is {policy}",
-    Code.MAY_BE_RUNNING: "{job} may still be running, because {node} was lost during run {run}, which no node follows yet",
+    Code.RUNNING_ELSEWHERE: "{job} is already running on {nodes} (run {run}), and its concurrencyPolicy is {policy}",
+    Code.MAY_BE_RUNNING: "{job} may still be running, because {node} was lost during run {run}, "
+    "which no node follows yet",
     Code.NOT_RUNNING: "{job} is not running",
     Code.NOT_RUNNING_HERE: "{job} is not running on {node}; {note}",
     Code.MUST_WAIT: "{cause}; try again later, or use --force to run it anyway",
