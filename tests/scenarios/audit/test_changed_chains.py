@@ -90,6 +90,7 @@ async def test_a_child_whose_failed_parent_was_replaced_waits_for_a_person_to_st
 @virtual
 async def test_no_repair_of_a_missed_night_starts_a_child_before_its_parent(pause, audit, started):
     async with running("alone", *({**each, "onMissed": "skip"} for each in chain("charge")[::-1])) as (fleet, node):
+        fleet.state_keys = {"catchUpWindow": "1m"}
         await node.stop()
         await fleet.wait_until(100)
         node = await fleet.start("a", wait=10)

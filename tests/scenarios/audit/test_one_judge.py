@@ -65,6 +65,7 @@ async def test_an_alert_after_more_failures_than_a_node_keeps_has_an_entry():
 @virtual
 async def test_missed_times_stay_listed_after_the_rerun_of_the_oldest():
     async with running("alone", tolerant(3) | {"alert": {"afterFailures": 3, **REPORT}}) as (fleet, node):
+        fleet.state_keys = {"catchUpWindow": "1m"}
         await node.stop()
         await fleet.wait_until(200)
         await settle(await fleet.start("a", wait=20), f"rerun sync {FIRST}")

@@ -55,6 +55,7 @@ async def test_the_count_survives_a_takeover(setup):
 @virtual
 async def test_missed_occurrences_count(missed, alerts):
     async with Fleet(SYNC | {"alert": ALERT | {"onMissed": True}}, state="local", at=DUE - 30).running() as fleet:
+        fleet.state_keys = {"catchUpWindow": "1m"}
         node = await fleet.start("a")
         await fleet.wait_until(10)
         await node.stop()

@@ -24,7 +24,7 @@ from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import NOT_LOADED, ROLLED_BACK, Reason
 from cronstable.model.job import Job
 
-IN_CRON: Final = "cron may have run it, because its crontab has changed since, or has its line"
+IN_CRON: Final = "its line may have been active in cron"
 """The detail of an unknown fate after a return to cron."""
 
 
