@@ -85,7 +85,8 @@ async def test_no_text_promises_that_a_cancel_ends_a_stuck_run(fleet, teach):
 @virtual
 async def test_without_on_missed_a_stuck_run_is_a_failure_and_only_silence_ends_the_wait(fleet, engine, teach):
     teach(is_run_alive, cancel)
-    async with fleet.running(**make_job("job", lasts=900, retry=True, alert=REPORT, executionTimeout=5)) as (a,):
+    alert = {"onMissed": False, **REPORT}
+    async with fleet.running(**make_job("job", lasts=900, retry=True, alert=alert, executionTimeout=5)) as (a,):
         await fleet.wait_until(50)
         assert [each.alert.kind for each in fleet.messages if each.alert] == ["failing"]
         engine.delay = None
