@@ -7,6 +7,7 @@ import yaml
 
 from cronstable.cli.init import write_starter
 from cronstable.config import format_findings, load
+from cronstable.model.job import reads_stdout
 from tests.daemons import get_plugins
 
 EXAMPLES = Path(__file__).parents[2] / "example"
@@ -18,7 +19,7 @@ FILES = [path for path in EXAMPLES.glob("*/*.yaml") if path.parent.name not in O
 def validate(request):
     def validate(path, **environ):
         result = load(str(path), plugins=get_plugins(), environ={"TZ": request.param, **environ}, hostname="h", now=0)
-        assert all(job.options.capture_stdout and job.options.capture_stderr for job in result.config.jobs), path
+        assert all(reads_stdout(job.options) and job.options.capture_stderr for job in result.config.jobs), path
         return format_findings(each for each in result.findings if each.severity != "note")
 
     return validate

@@ -106,7 +106,7 @@ async def test_tls_verifies_both_sides(make, server, tmp_path):
     await make(username="by_cert", tls={**tls, "cert": str(client), "key": str(client)}).check()
     for keys, reason in [
         ({"username": "by_cert", "tls": tls}, "valid client certificate"),
-        ({"url": f"{server.url}?hostaddr=127.0.0.1", "host": "localhost", "tls": tls}, "not match.*; connect by a name"),
+        ({"url": f"{server.url}?hostaddr=127.0.0.1", "host": "localhost", "tls": tls}, "host name.*connect by a name"),
         ({"tls": {}}, "certificate verify failed.*; trusted CAs: the system's.* as tls.ca$"),
     ]:
         with pytest.raises(StoreUnavailable, match=reason):
