@@ -36,7 +36,10 @@ def refuse(tmp_path, endpoint):
     ("text", "paths"),
     [
         ("notify: {<first>}\nsharedDefaults: {alert: {<second>}}\n" + BAD_STATE, ["first"]),
-        ("notify: {events: [node_silence], <second>}\njobs:\n  - name: 'a\nsharedDefaults:\n  alert: {<first>}\n", ["first"]),
+        (
+            "notify: {events: [node_silence], <second>}\njobs:\n  - name: 'a\nsharedDefaults:\n  alert: {<first>}\n",
+            ["first"],
+        ),
         ("sharedDefaults: {alert: {<broken>}}\ndefaults: {alert: {<second>}}\njobs: [", ["broken", "second"]),
         ("notify: {report: {webhook: {url: {fromFile: gone}}}}\njobs: [{name: a, onFailure: {<first>}}]", ["first"]),
         ("sharedDefaults:\n timezone: UTC\n  tags: []\n  alert:\n    # why\n    <first>\n  utc: [\n" + JOBS, ["first"]),
