@@ -58,7 +58,7 @@ _EXAMPLES: Final = """
   #   command: ["/usr/local/bin/backup", "--all"]
   #   schedule: "H 2 * * *"     # H picks a fixed minute from the job's name
   #   concurrencyPolicy: Forbid
-  #   # concurrencyScope: cluster   # in a cluster, so that it cannot overlap on two nodes either
+  #   # concurrencyScope: cluster   # in a cluster, a lock also keeps simultaneous starts apart
   #   executionTimeout: 1h
   #   environment:
   #     - key: TARGET

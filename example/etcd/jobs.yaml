@@ -5,7 +5,7 @@ jobs:
     schedule: "0 * * * *"
     clusterPolicy: Leader            # at most one node; skipped when no leader is known. The default.
     concurrencyPolicy: Forbid
-    concurrencyScope: cluster        # also beside a manual start, or a former leader's run
+    concurrencyScope: cluster        # a lock, which also keeps simultaneous starts apart
 
   - name: refresh-cache
     command: /usr/local/bin/refresh
