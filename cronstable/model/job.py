@@ -223,10 +223,6 @@ class JobOptions:
         secret = self.secret_params
         return tuple((name, MASK if name in secret else value) for name, value in values)
 
-    def has_masked_param(self, values: Iterable[tuple[str, str]]) -> bool:
-        """Return True if one of the (name, value) pairs has the placeholder of ``mask_params``."""
-        return any(value == MASK and name in self.secret_params for name, value in values)
-
     def fill_params(self, given: Iterable[tuple[str, str]]) -> dict[str, str]:
         """Return the value of each parameter in a run that was ``given`` these values."""
         return {name: param.get("default", "") for name, param in self.params.items()} | dict(given)
@@ -243,6 +239,11 @@ class JobOptions:
 def has_on_paused(options: JobOptions) -> bool:
     """Return True if the job writes ``onPaused``."""
     return "onPaused" in options.raw and "onPaused" not in options.overridden
+
+
+def has_masked_param(options: JobOptions, values: Iterable[tuple[str, str]]) -> bool:
+    """Return True if one of the (name, value) pairs has the placeholder of ``mask_params``."""
+    return any(value == MASK and name in options.secret_params for name, value in values)
 
 
 def only_shows_stdout(options: JobOptions) -> bool:

@@ -36,7 +36,7 @@ from cronstable.engine.retry.sequence_ending import SequenceEnding
 from cronstable.engine.retry.sequences import RetrySequences
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason
-from cronstable.model.job import Job
+from cronstable.model.job import Job, has_masked_param
 from cronstable.model.job_state import may_settle
 from cronstable.model.results import is_rerun, stands_for
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RowKind, RunKey, RunRecord, Trigger
@@ -317,7 +317,7 @@ class RetryManager(RunObserver):
         is_in_doubt = record.claimed_from is None or not self._job_checks.is_owner(job)
         self._saved.adopt(job, record, is_stored=is_stored, is_in_doubt=is_in_doubt)
         self._sequences.resume(job, failed, Resumed(first, find_policy(job, planned), planned.attempt, delay))
-        if job.options.has_masked_param(first.params):
+        if has_masked_param(job.options, first.params):
             self._sequence_ending.end(name, EndReason.SECRETS_GONE)
         elif self._loaded.stopping:
             self._sequence_ending.end(name, EndReason.STOPPING)

@@ -37,7 +37,7 @@ from cronstable.engine.state.slots import SlotManager
 from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import Job
+from cronstable.model.job import Job, has_masked_param
 from cronstable.model.log_fields import about_result, about_run
 from cronstable.model.rows import make_unknown_end_row, make_unstarted_row
 from cronstable.model.runs import LAUNCH_FAILED, REPLACED, LiveRun, Outcome, Params, RowKind, RunKey, RunRecord, Trigger
@@ -325,7 +325,7 @@ class Launcher:
         self._notify(RunObserver.on_starting, active.job, active.key, variables)
         fence = None if claim is None else claim.fence
         variables |= build_variables(active.job, active.key, self._loaded.node, active.first_run_id, fence)
-        if active.job.options.has_masked_param(active.key.params):
+        if has_masked_param(active.job.options, active.key.params):
             variables |= self._secrets[active.first_run_id or active.key.run_id]
         return RunRequest(active.key, active.job, active.cancellation, variables, active.first_run_id)
 

@@ -82,7 +82,7 @@ def write_other_value(name, schema):
     elif "enum" in schema:
         value = [word for word in schema["enum"] if word != JOB_KEYS[name].default][-1]
     else:
-        value = not schema["default"] if schema["type"] == "boolean" else schema["examples"][0]
+        value = not JOB_KEYS[name].default if schema["type"] == "boolean" else schema["examples"][0]
     for step in reversed(name.split(".")):
         value = {step: value}
     return value
