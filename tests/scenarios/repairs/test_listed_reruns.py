@@ -242,6 +242,7 @@ async def test_a_printed_manual_run_is_safe_twice_and_the_children_follow(setup)
 async def test_a_time_with_an_unknown_fate_is_not_started(forgotten, left, started):
     keys = {"onUnfinishedClaim": "rerun"}
     async with running("alone", job("charge", ONCE, **keys), job("mail", after="charge", **keys)) as (fleet, node):
+        fleet.state_keys = {"catchUpWindow": "1m"}
         await node.stop()
         await fleet.wait_until(100)
         record_gap = RunRecorder.record_gap
