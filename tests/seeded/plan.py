@@ -152,7 +152,11 @@ class Job:
         if self.retries:
             delays = {"initialDelay": self.delay, "maximumDelay": self.delay, "backoffMultiplier": 1}
             job["onFailure"]["retry"] = {"maximumRetries": self.retries, **delays}
-        alert = {"onMissed": self.alert_on_missed, "repeatAfter": self.alert_repeats and 0.001, **REPORT}
+        alert = dict(REPORT)
+        if not self.alert_on_missed:
+            alert["onMissed"] = False
+        if self.alert_repeats:
+            alert["repeatAfter"] = 0.001
         optional = {
             "schedule": not self.inherits and self._describe_schedule(),
             "except": list(self.calendars),
@@ -162,7 +166,7 @@ class Job:
             "concurrencyScope": self.has_slot and "cluster",
             "executionTimeout": self.has_slot and "2h",
             "params": self.has_customer and {"CUSTOMER": {"default": ""}},
-            "alert": self.alert and {key: value for key, value in alert.items() if value},
+            "alert": self.alert and alert,
         }
         return job | {key: value for key, value in optional.items() if value}
 

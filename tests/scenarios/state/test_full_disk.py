@@ -144,7 +144,7 @@ async def test_a_stop_reports_exactly_the_starts_that_do_not_fit(monkeypatch):
 @virtual
 async def test_without_a_reserve_a_stop_names_the_run(section):
     jobs = nightly(**{section: REPORT}), nightly("never-caught-up", onMissed="skip", alert=REPORT)
-    async with Site(*jobs, reserve=None, notify=REPORT).running() as site:
+    async with Site(*jobs, reserve=None, notify={"events": ["quorum_loss"], **REPORT}).running() as site:
         await site.fill_and_end("stop")
         ((subject, text),) = site.texts
         assert subject == "Cron job 'job' may run twice"
