@@ -126,7 +126,7 @@ async def test_a_nightly_run_that_hangs_recovers_with_its_own_end(setup):
         ({}, False, 200, [STUCK]),
         ({}, False, 16, []),
         ({"captureStdout": True}, False, 200, []),
-        ({"alert": REPORT}, False, 200, []),
+        ({"alert": {"onMissed": False, **REPORT}}, False, 200, []),
     ],
 )
 @virtual
