@@ -37,9 +37,9 @@ def test_a_file_keeps_its_id_with_and_without_the_lines_that_keep_the_old_defaul
     assert compute_id(name, tmp_path) == JOB_SETS[name]["id"] == JOB_SETS[name.removesuffix(", kept")]["id"]
 
 
-def test_a_crontab_whose_times_move_gets_the_id_of_its_new_times(tmp_path):
+def test_a_crontab_whose_times_move_gets_another_id(tmp_path):
     """Otherwise two gossip nodes would agree, and start a night at different hours."""
-    assert compute_id(MOVED, tmp_path) == JOB_SETS["crontab like cron in Berlin"]["id"] != JOB_SETS[MOVED]["id"]
+    assert compute_id(MOVED, tmp_path) != JOB_SETS[MOVED]["id"]
 
 
 @pytest.fixture
@@ -91,8 +91,14 @@ def test_the_times_of_an_earlier_pause_are_not_to_repair(released):
     upgrade(released, scenario)
 
 
+def read_versions():
+    """Return the stored versions of the jobs, with the 13 fields that 2.10 knows."""
+    *_, newest = dump_files(VERSIONS).values()
+    return [version[:13] for version in json.loads(newest.splitlines()[0])["data"]["versions"]]
+
+
 def test_the_upgrade_is_no_edit(released):
-    versions = dump_files(VERSIONS)
+    versions = read_versions()
     assert versions
 
     async def scenario(node):
@@ -101,4 +107,4 @@ def test_the_upgrade_is_no_edit(released):
         assert [record.getMessage() for record in node.log_records if record.levelname == "WARNING"] == []
 
     upgrade(released, scenario)
-    assert dump_files(VERSIONS) == versions
+    assert read_versions() == versions

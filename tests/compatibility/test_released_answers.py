@@ -23,6 +23,9 @@ CORRECTED = {
     "/summary 200 to_repair": "2",
     "/jobs/retries 200 to_repair": None,
     "/jobs?words=true 200 2 to_repair": None,
+    # The end of stdout is kept by default.
+    "/jobs/fails/logs/page 200 hint": "null",
+    "/jobs/fails/logs/search?text=caf 200 hint": "null",
 }
 """The right value of each wrong result of a release. None stands for a field that must be absent."""
 STAMP_APPENDS = 6

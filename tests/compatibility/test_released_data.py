@@ -69,6 +69,10 @@ def read_claims():
     return [claim_records.decode(path.read_bytes()) for path in paths]
 
 
+def decode_marker(row):
+    return reboot.Marker(row["host"], reboot.Boot(row["bootId"], None), row["jobDigest"], row["at"])
+
+
 def run_daemon(wall, seconds):
     """Run a daemon in virtual time, and return the fake processes that it started."""
     fleet = Fleet(at=wall)
@@ -111,7 +115,7 @@ def test_a_new_backup_has_the_released_bytes():
         ("catchup/", lambda row: missed.Checkpoint.decode(row).encode(row["at"])),
         ("counters/", lambda row: counters.encode_counters(counters.decode_counters(row))),
         ("manifests/", lambda row: retention.decode_manifest(row).encode()),
-        ("reboot/", lambda row: reboot.Marker(row["host"], row["bootId"], row["jobDigest"], row["at"]).encode()),
+        ("reboot/", lambda row: decode_marker(row).encode()),
     ],
 )
 def test_records_round_trip_unchanged(prefix, round_trip):
