@@ -147,7 +147,7 @@ class Process:
     def open_tree(self, run_id):
         return GroupTree(self.pid, self.signal_group, lambda: self.ended_at is None)
 
-    end_output = release = renice = staticmethod(lambda *_: None)
+    end_output = share_output = detach_output = release = renice = staticmethod(lambda *_: None)
 
 
 class GroupTree:

@@ -14,7 +14,7 @@ from cronstable.model.cluster_runs import UNENDED
 from cronstable.model.decision import STUCK, UNSTORED, because
 from cronstable.model.error_line import find_error_line
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
-from cronstable.model.job import Job
+from cronstable.model.job import Job, only_shows_stdout
 from cronstable.model.job_state import explain_release
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines, truncate_output
 from cronstable.model.policies import WROTE_TO_STDERR, ClusterPolicy
@@ -363,7 +363,8 @@ def _list_output_advice(report: Report, output: str, *, is_cut: bool) -> Iterato
         yield "output", explain_missing_output(job.options, is_empty=not output) or ""
     is_long = len(output) > LONG_OUTPUT or DISCARDED.strip() in output or any(map(is_shortened, output.split("\n")))
     may_have_log = record.interrupted and job.options.capture_stdout
-    if (is_cut or is_long or may_have_log) and record.key.run_id:
+    is_all_on_stdout = is_failure and only_shows_stdout(job.options) and not (output or record.is_silent)
+    if (is_cut or is_long or may_have_log or is_all_on_stdout) and record.key.run_id:
         yield "to read the log", f"cronstable logs {shlex.quote(job.name)} --run {record.key.run_id}"
 
 

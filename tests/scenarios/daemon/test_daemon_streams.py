@@ -59,7 +59,8 @@ class Site(Fleet):
     node_class = Machine
 
     def __init__(self, schedule, *, prints=True, keys=(), **setup):
-        job = {"name": "export", "command": "x", "schedule": schedule, "alert": {"onMissed": True, **REPORT}}
+        # Only a job with this key has the daemon's stdout itself.
+        job = {"name": "export", "command": "x", "schedule": schedule, "captureStdout": False, "alert": REPORT}
         super().__init__(job | dict(keys), lasts=1, **setup)
         self.stdout, self.prints = Stdout(), prints
 
@@ -165,3 +166,15 @@ async def test_a_closed_stream_is_named_without_a_run_and_costs_no_run():
         await site.wait_until(30)
         assert ([row.outcome for row in node.get_rows("export")], site.inherits) == (["success"], False)
         assert site.subjects == []
+
+
+@virtual
+async def test_by_default_a_stall_blocks_no_run():
+    site = Site("* * * * *")
+    del site.jobs[0]["captureStdout"]
+    async with site.running():
+        node = await site.start("a")
+        site.stdout.reader = STALLED
+        await site.wait_until(90)
+        assert ([row.outcome for row in node.get_rows("export")], site.subjects) == (["success"] * 2, [])
+        assert "stdout is stalled" in show_status(node)

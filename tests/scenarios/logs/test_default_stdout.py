@@ -50,6 +50,7 @@ async def test_reports_and_the_store_get_only_the_error_line(keys, exit_code):
         texts = [template_variables(message)["message"] for message in fleet.messages]
         assert len(texts) == 3, "the hook, the alert and its reminder"
         assert all("table orders is missing" in text for text in texts)
+        assert all("cronstable logs job --run" in text for text in texts)
         assert "ann earns" not in stored + repr(texts)
 
 

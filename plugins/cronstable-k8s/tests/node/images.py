@@ -23,6 +23,8 @@ CRONSTABLE = {
     "Env": [
         "PATH=/bin",
         "CRONSTABLE_URL=http://127.0.0.1:8080",
+        "STATE_DIRECTORY=/var/lib/cronstable",
+        "CRONSTABLE_KEEP_GOING=1",
         "PYTHONPATH=" + ":".join(f"/host{path}" for path in PYTHON_PATH),
         f"LD_LIBRARY_PATH=/host{sys.base_prefix}/lib",
     ],

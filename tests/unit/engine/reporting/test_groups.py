@@ -118,7 +118,7 @@ def test_a_mail_has_the_last_lines_of_each_distinct_error():
 
 def test_an_entry_without_an_error_says_which_output_is_not_kept():
     text = read([fail("a", None), fail("b")])["short_message"]
-    assert re.findall("output: (.*)", text) == ["stdout is not kept; set `captureStdout: true`"]
+    assert re.findall("output: (.*)", text) == ["stdout is not kept; remove `captureStdout: false`"]
 
 
 def test_a_group_names_the_days_only_if_there_are_several():
