@@ -3,16 +3,18 @@
 2:
   handover_without_state: 2
 6:
-  job_was_edited: 1
+  job_was_withdrawn: 1
 9:
   died_with_the_only_copy: 4
   handover_without_state: 1
   result_was_never_stored: 1
 11:
-  decided_without_the_log: 4
   due_during_handover: 1
+  prefer_leader_without_store: 2
   silent_when_judged: 1
   skipped_by_another_node: 5
+16:
+  admitted_in_time: 1
 20:
   prefer_leader_without_store: 3
 27:
@@ -63,8 +65,6 @@
   silent_when_judged: 1
 67:
   prefer_leader_without_store: 1
-69:
-  job_was_edited: 2
 74:
   handover_without_state: 2
   node_down_without_state: 9

@@ -28,7 +28,10 @@ GRAPH = tuple(replace(job, until=None, alert_repeats=False) for job in MINUTE[:3
 PAY = Job("pay", 60, 0, 0, retries=1, delay=20.0, fails="first")
 RESTART = Plan("single", 0, "a", MINUTE, (Event("redeploy", 12.2, 24),), last=59)
 """The daemon is told to stop at second 12.5, and is back at second 46.5."""
+CHECKED = (Minute("locked", 60, has_slot=True, overlap="Forbid"), Minute("held", 60, gated=True))
 PLANS = {
+    "promises": Plan("single", 0, "a", (Minute("plain", 10),), (Event("freeze", 5, 30),), last=59),
+    "outages": Plan("both", 0, "a", CHECKED, (Event("state-outage", 2, 30),), last=59),
     "orderly": RESTART,
     "audit": RESTART,
     "flow": Plan("single", 0, "a", GRAPH, ()),
@@ -52,7 +55,7 @@ def find(judge, **changes):
 
 
 def test_each_miss_needs_a_message():
-    messages = [each for each in run_correctly(RESTART).messages if each.job != "plain"]
+    messages = [each for each in run_correctly(RESTART).messages if each.job != "once"]
     assert find("orderly", messages=messages) == {"loss-untold"}
 
 
@@ -61,11 +64,13 @@ def test_each_miss_needs_a_message():
     [
         ("orderly", "waiting-work-lost", "waiter", 11, []),
         ("orderly", "run-all-has-a-hole", "each", 30, []),
+        ("orderly", "restart-not-caught-up", "plain", 20, []),
+        ("orderly", "restart-not-caught-up", "long", 43, []),
         ("orderly", "not-rerun", "first", 10, [{"code": None}]),
         ("orderly", "failure-untold", "plain", 10, [{"code": 1}]),
         ("orderly", "started-twice", "plain", 10, [{}, {}]),
         ("orderly", "repeated", "plain", 10, [{}, {"attempt": 1}]),
-        ("orderly", "overlap", "long", 53, [{"start": DUE + 4}]),
+        ("orderly", "overlap", "long", 43, [{"start": DUE + 4}]),
         ("orderly", "pool-overfilled", "waiter", 11, [{"start": DUE + 11}]),
         ("orderly", "parent-ignored", "child", 10, [{"start": DUE + 11}]),
         ("orderly", "run-all-goes-backwards", "each", 20, [{"start": DUE + 49}]),
@@ -75,6 +80,10 @@ def test_each_miss_needs_a_message():
         ("flow", "child-too-early", "child", 10, [{"start": DUE + 11}]),
         ("flow", "idle-wait", "first", 10, [{"end": DUE + 12}]),
         ("nights", "second-night", "export", SECOND_NIGHT, []),
+        ("outages", "started-without-lock", "locked", 0, [{"start": DUE + 3}]),
+        ("outages", "hold-unchecked", "held", 0, [{"start": DUE + 25}]),
+        ("promises", "freeze-not-caught-up", "plain", 30, []),
+        ("promises", "started-too-late", "plain", 0, [{}, {"at": DUE + 10, "start": DUE + 35, "catch_up": True}]),
         ("gossip", "loss-untold", "single", 10, []),
         ("gossip", "lost-in-rollout", "often", 15, []),
         ("gossip", "started-twice", "often", 15, [{}, {}]),

@@ -10,8 +10,9 @@ from cronstable.api import Outcome, RunKey, RunRecord
 from tests.daemons import DUE
 from tests.seeded.evidence import Append, Episode, Evidence, Life, Message, Row, Run
 from tests.seeded.judges import PROMISES
+from tests.seeded.judges.promises.lateness import judge_single_window
 from tests.seeded.judges.promises.occurrences import judge_daemons, judge_fates, judge_starts
-from tests.seeded.judges.promises.results import judge_reports
+from tests.seeded.judges.promises.results import judge_reports, judge_retries
 from tests.seeded.judges.promises.stores import judge_blocked_leaders, judge_clocks
 from tests.seeded.plan import HOUR, Job, Plan
 
@@ -240,6 +241,24 @@ def test_a_failure_with_retries_left_is_retried(ending, expected):
     if ending == "retry":
         case.run(30, start=32, attempt=1)
     assert case.find() == expected
+
+
+@pytest.mark.parametrize(("edit", "excuse"), [({"revision": 1}, ""), ({"enabled": False}, ": job_was_withdrawn")])
+def test_an_edit_keeps_a_retry(edit, excuse):
+    case = Case(replace(RARE, retries=2))
+    case.tell(case.rerun(30, code=1), "onFailure", "onPermanentFailure", after=1)
+    case.a.configs.append((DUE + 31, {"rare": replace(case.job, **edit)}))
+    assert case.find(judge_retries) == {f"retry-dropped{excuse}"}
+
+
+@pytest.mark.parametrize(("is_killed", "expected"), [(False, {"restart-not-caught-up"}), (True, set())])
+def test_a_single_daemon_catches_up_an_orderly_restart(is_killed, expected):
+    case = Case(RARE, setup="single")
+    earlier = replace(case.a, stopping=DUE + 25, end=DUE + 25, killed=is_killed)
+    case.a.start, case.evidence.lives = DUE + 35, [earlier, case.a]
+    case.drop(30)
+    case.skip(30, "downtime", made=35)
+    assert case.find(judge_single_window) == expected
 
 
 def test_jobs_run_on_time_after_the_last_fault():

@@ -22,6 +22,8 @@ NIGHT_FAULTS = {
         Event("cut-off", 35, 10, "all"),
         Event("stop", 122, 3),
     ),
+    "the store is away as the runs fall due": (Event("state-outage", 10, 45, "all"),),
+    "the store hangs as the runs fall due": (Event("state-outage", 29, 25, "all", variant=True),),
     "the leader freezes": (Event("freeze", 32, 40),),
 }
 

@@ -23,10 +23,10 @@ def newer_run_awaited_its_claim(track, run, report):
     return newer is not None and is_covered(min(run.end + run.job.delay, report.at), newer.start, spells)
 
 
-def job_was_edited(track, run, report):
-    """A sequence ends when its job is changed, removed or disabled."""
+def job_was_withdrawn(track, run, report):
+    """A sequence ends when its job is removed, renamed or disabled. Any other edit keeps it."""
     configs = (jobs for life in track.lives for jobs in life.get_configs(run.start, report.at))
-    return any(jobs.get(run.job.name) != run.job for jobs in configs)
+    return any(run.job.name not in jobs or not jobs[run.job.name].enabled for jobs in configs)
 
 
 def handover_without_state(track, run, report):
@@ -111,7 +111,7 @@ def for_open_sequence(track, run):
 
 for_short_sequence = any_of(
     newer_run_awaited_its_claim,
-    job_was_edited,
+    job_was_withdrawn,
     handover_without_state,
     stopped_without_state,
     attempt_was_interrupted,

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from tests.seeded.excuses.flow import excuse_promise
-from tests.seeded.judges import audit, gossip, nights, orderly, repairs
+from tests.seeded.judges import audit, gossip, nights, orderly, outages, repairs
 from tests.seeded.judges.flow import order, pools, waits
 from tests.seeded.judges.promises import lateness, occurrences, operator, results, stores
 from tests.seeded.plan import TTL, WHOLE_HISTORY, WINDOW
@@ -58,6 +58,7 @@ PROMISES = Judge(
         occurrences.judge_starts,
         occurrences.judge_fates,
         lateness.judge_lateness,
+        lateness.judge_single_window,
         lateness.judge_missed_runs,
         results.judge_reports,
         results.judge_retries,
@@ -94,6 +95,7 @@ OTHERS = (
     Judge("audit", lambda plan: plan.has_features, (audit.judge_account,)),
     Judge("orderly", orderly.holds, (orderly.judge_work, orderly.judge_starts, audit.judge_standings)),
     Judge("nights", nights.holds, (nights.judge_nights, audit.judge_nights)),
+    Judge("outages", outages.holds, (outages.judge_starts,)),
     Judge("gossip", lambda plan: plan.election == "gossip", (gossip.judge_losses, gossip.judge_rollout)),
     Judge("repairs", lambda plan: plan.has_event("repair"), (repairs.judge_repairs,)),
 )

@@ -30,10 +30,21 @@ def judge_work(evidence):
             yield "waiting-work-lost", story.describe(name, at)
         elif had_to_start and job.on_missed == "run-all":
             yield "run-all-has-a-hole", story.describe(name, at)
+        elif had_to_start and _is_in_window(story, job, at):
+            yield "restart-not-caught-up", story.describe(name, at)
         elif end == "interrupted" and job.rerun:
             yield "not-rerun", story.describe(name, at)
         elif not story.is_told(name, at):
             yield f"{end or 'loss'}-untold", story.describe(name, at)
+
+
+def _is_in_window(story, job, at):
+    """Return True if a single daemon must start an occurrence after its restart. ``onMissed`` has its own rules."""
+    if story.plan.election or job.on_missed != "skip":
+        return False
+    # Of a job whose runs may not overlap, only the newest time starts.
+    is_newest = not any(at < later <= story.ended for later in job.times)
+    return is_newest or job.overlap not in ("Forbid", "Replace")
 
 
 def judge_starts(evidence):

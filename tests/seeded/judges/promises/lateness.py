@@ -6,7 +6,7 @@ from itertools import pairwise
 
 from cronstable.api import Outcome
 from tests.seeded import excuses
-from tests.seeded.evidence import AMNESIA, MISSED, is_due, show_time
+from tests.seeded.evidence import AMNESIA, MISSED, OPENING, STATE_FAULTS, is_due, show_time
 from tests.seeded.plan import TTL, WINDOW
 
 TOLERANCE = 10
@@ -80,6 +80,47 @@ def _judge_late_starts(evidence, track):
     for one, two in pairwise(old if track.job.on_missed == "run-once" else ()):
         if one.life is two.life and two.start - one.start < 1:
             yield "started-too-late", f"{one} and {two} have onMissed: run-once"
+
+
+def judge_single_window(evidence):
+    """Promise 2 for a single daemon: it catches up an orderly restart, and each job's newest time after a freeze."""
+    if evidence.plan.election:
+        return
+    for track in (each for each in evidence.tracks if each.job.on_missed == "skip"):
+        yield from _judge_restarts(evidence, track)
+        yield from _judge_freezes(evidence, track)
+
+
+def _is_undisturbed(track, start, end, apart_from=()):
+    """Return True if no fault, edit or pause has touched a job in a period. A store takes a while to be reopened."""
+    faults = {*STATE_FAULTS, "kill", "freeze", "clock"}.difference(apart_from)
+    if track.evidence.find_episodes(faults, start - excuses.REOPEN_TIME, end):
+        return False
+    return track.is_deployed(start - 1, end) and not any(map(track.may_be_paused, range(int(start), int(end) + 1)))
+
+
+def _judge_restarts(evidence, track):
+    for before, after in pairwise(evidence.lives):
+        # A daemon that stops again records the rest of its backlog as missed.
+        rows = (row for row in track.skips if row.life is after and row.made < after.stopping)
+        for row in (row for row in rows if row.reason in MISSED and before.stopping < row.until <= after.start):
+            if not before.killed and _is_undisturbed(track, before.stopping, row.made):
+                yield "restart-not-caught-up", f"{row}"
+
+
+def _judge_freezes(evidence, track):
+    for freeze in evidence.find_episodes({"freeze"}, evidence.first, evidence.last):
+        start, end = freeze.start, freeze.end + OPENING
+        is_awake = any(life.start < start - OPENING and end < min(life.end, life.stopping) for life in track.lives)
+        is_alone = evidence.find_episodes({"freeze"}, start - 1, end) == [freeze]
+        if not (is_awake and is_alone and _is_undisturbed(track, start, end, apart_from={"freeze"})):
+            continue
+        *older, newest = [at for at in track.possible if start < at <= freeze.end] or [None]
+        if newest and newest not in track.started and not _is_skipped_on_purpose(track, newest):
+            yield "freeze-not-caught-up", f"{track.name(newest)} did not start"
+        for at in older:
+            if at < freeze.end - TOLERANCE - 2 and at in track.started:
+                yield "started-too-late", f"{track.started[at]} was not the newest time of a freeze"
 
 
 def _find_decision_without(evidence, run):
