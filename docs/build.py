@@ -146,6 +146,8 @@ def _format_type(part: Mapping[str, Any]) -> str:
 def _format_default(key: str, part: Mapping[str, Any]) -> str:
     if "default" in part:
         return f"`{_format_value(part['default'])}`"
+    if key == "jobs[].captureStdout":
+        return ""  # Without the key, stdout is treated in a third way.
     name = re.sub(r"(?<=[a-z])([A-Z])", r"_\1", key.removeprefix("jobs[].")).lower()
     value = getattr(JobOptions(), name, None) if key.startswith("jobs[].") else None
     return f"`{_format_value(value)}`" if isinstance(value, str | int | float) else ""

@@ -13,7 +13,6 @@ jobs: []
 existingConfigMaps: []
 # All other sections of the configuration, such as defaults, state and notify. The chart sets web.listen.
 config:
-  # Lets `cronstable logs`, the dashboard and reports show standard output too.
   # defaults: {timezone: Europe/Berlin}
   cluster:
     backend: kubernetes
