@@ -506,9 +506,9 @@ class Track:
 
     def list_newer(self, run):
         """Return the runs of newer occurrences, unless the retry of ``run`` had its chance before the first."""
-        newer = [
-            each for each in self.runs if each.at != run.at and (each.start > run.start or (each.at or 0) > run.at)
-        ]
+        # After a restart, a retry and a late start begin in the same instant. Their order counts.
+        later = set(self.runs[self.runs.index(run) :])
+        newer = [each for each in self.runs if each.at != run.at and (each in later or (each.at or 0) > run.at)]
         due, start = run.end + run.job.delay, newer[0].start if newer else 0
         was_paused = any(self.may_be_paused(at) for at in range(int(due), int(start)))
         # A successor waits one ttl for word from the former leader.
