@@ -1214,3 +1214,13 @@ a follower is killed as its run of a job on every node fails:
   events:
     - {kind: kill, at: 21.26, length: 2.55, cue: append, variant: true}
     - {kind: kill, at: 22.25, length: 1.09, target: follower, cue: append}
+
+a fast clock is corrected while the backlog of a restart runs:
+  setup: single
+  seed: 0
+  machines: a
+  jobs:
+    - {name: slow, period: 6, offset: 1, lasts: 3.0}
+  events:
+    - {kind: stop, at: 12.07, length: 8.8}
+    - {kind: clock, at: 18.86, length: 3.07, amount: 25}

@@ -81,6 +81,7 @@ def build_catch_up(parts: Components) -> None:
     parts.restart_window = RestartWindow(
         loaded=parts.loaded_config,
         gate=parts.gate,
+        due=parts.due_queue,
         pauses=parts.pause_tracker,
         snapshots=parts.job_set_snapshots,
         dispatcher=parts.dispatcher,

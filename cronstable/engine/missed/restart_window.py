@@ -18,6 +18,7 @@ from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.missed.checkpoints import has_checkpoint
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import MAX_WINDOW_RUNS, Window
+from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence
 from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.scope import is_every_node
@@ -49,6 +50,7 @@ class RestartWindow:
 
     _loaded: LoadedConfig
     _gate: Gate
+    _due: DueQueue
     _pauses: PauseTracker
     _snapshots: JobSetSnapshots
     _dispatcher: Dispatcher
@@ -112,6 +114,9 @@ class RestartWindow:
 
     def add(self, job: Job, times: Sequence[EpochSeconds]) -> None:
         """Have these occurrences started, oldest first. They do not wait for the late runs of an earlier gap."""
+        for at in times:
+            # If the clock is fast and is then set back, these times must not fall due beside their late starts.
+            self._due.mark(job.name, TimeRange.of(at))
         gap = deque(times)
         waiting = filter(None, self._backlog.get(job.name, ()))
         self._backlog[job.name] = [*waiting, gap]
