@@ -381,7 +381,7 @@ class CommandRunner(GroupRunner):
         finally:
             if process.release() and self.awaited is None:
                 self._tools.log.info(
-                    "job %s: a background program is still running, and its further output is discarded (run %s)",
+                    "job %s: a background program is still running; its further captured output is discarded (run %s)",
                     self._job.name,
                     self._run_id,
                     extra=about_run(self._request.key),

@@ -22,7 +22,12 @@ _KEPT: Final = (("repair", "command"), ("", "error"))
 """By parent and name: a command of cronstable, and the error of the node's backend or store."""
 _BY_JOB: Final = ("jobs", "owed")
 """The fields whose keys are the names of jobs, if they are objects."""
-_QUOTING_CONDITIONS: Final = ("report-undelivered", "peer-report-undelivered", "cron-warning")
+_QUOTING_CONDITIONS: Final = {
+    "report-undelivered": "a report was not delivered",
+    "peer-report-undelivered": "a report of another node was not delivered",
+    "cron-warning": "cron runs the line of an imported job",
+}
+"""What replaces the message of a condition."""
 
 # A stored row has only a text for its failure. Any text but these can have the words of a runner or of a command.
 _TIMEOUT: Final = r"executionTimeout of \S+ s expired"
@@ -54,7 +59,9 @@ def _hide_texts(fields: dict[str, Any], parent: str) -> None:
     if parent == "undone":
         fields.pop("error", None)  # Clients would show the placeholder as a line of output.
     if parent == "conditions" and fields["reason"] in _QUOTING_CONDITIONS:
-        fields["message"] = f"{fields['reason']} {HIDDEN}"
+        fields["message"] = f"{_QUOTING_CONDITIONS[fields['reason']]} {HIDDEN}"
+    if parent == "reload" and fields.get("error"):
+        fields["error"] = f"the files have an error {HIDDEN}"
     reason = fields.get("fail_reason")
     if reason and not _PLAIN_REASON.fullmatch(reason):
         kind = _KIND_OF_REASON.match(reason)  # Clients name the state by it.

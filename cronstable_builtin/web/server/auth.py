@@ -25,8 +25,8 @@ MAX_NAME = 100
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 """Read-only HTTP methods. They are allowed from any origin."""
 _NOT_LOCAL = Refusal(
-    "a caller on another machine, or outside the node's container, needs a token for this, and the node has none; "
-    "add one to web.authTokens, or let everyone in with `web.anonymousScopes: [control]`",
+    "only a caller on the node's loopback address or Unix socket may do this without a token, and the node has none; "
+    "add one to web.authTokens, or give everyone the scope `view` or `control` with web.anonymousScopes",
     Code.NO_TOKENS,
 )
 
