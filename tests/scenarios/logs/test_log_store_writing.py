@@ -59,7 +59,7 @@ def test_the_section_captures_stdout_unless_a_job_refuses_and_keeps_the_job_set_
     assert [job.name for job in after.config.jobs if not job.options.capture_stdout] == ["quiet", "inherits"]
     assert not any(job.options.capture_stdout for job in before.config.jobs)
     assert after.config.job_set_id == before.config.job_set_id
-    assert len(before.findings) == 2
+    assert [each.path[-1] for each in before.findings] == ["producesStdout"]
     (finding,) = after.findings
     assert "`failsWhen.producesStdout` has no effect on stdout that only the log store asks for" in finding.message
 
