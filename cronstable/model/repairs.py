@@ -19,6 +19,7 @@ from cronstable.model.cluster_facts import ClusterFacts
 from cronstable.model.cluster_runs import Member
 from cronstable.model.cluster_view import hrw_owner
 from cronstable.model.job import Job
+from cronstable.model.policies import WROTE_TO_STDERR
 from cronstable.model.run_date import compute_date
 from cronstable.model.runs import Outcome, RunRecord
 
@@ -183,7 +184,7 @@ class RepairAdvisor:
         else:
             where = [] if address is None else ["--url", address]
         confirm = None
-        if series.may_have_run and not obstacle:
+        if _needs_check(job, series) and not obstacle:
             confirm = format_confirmation(job, series.first, history.node)
         return Repair(
             repair.action,
@@ -286,9 +287,9 @@ class RepairAdvisor:
 
     def _choose_backfill(self, history: JobHistory, series: Series) -> _Command | None:
         """Return a backfill of the series, or None if ``backfill`` would refuse it."""
-        if series.count < 2 or series.may_have_run or history.node is not None or not self._facts.has_history:
-            return None
         job = history.job
+        if series.count < 2 or _needs_check(job, series) or history.node is not None or not self._facts.has_history:
+            return None
         if (
             self._may_be_trimmed(history, series)
             or _list_new_parents(history, series)
@@ -355,6 +356,14 @@ def format_run_again(job: Job, row: RunRecord, address: str | None = None) -> st
         return None
     where = [] if address is None else ["--url", address]
     return _format_command("run", job, [*_build_time_options(job, at, at), "--repair", *where])
+
+
+def _needs_check(job: Job, series: Series) -> bool:
+    """Return True if the work may be done, so that only a person can choose between a rerun and a confirmation."""
+    if series.may_have_run:
+        return True
+    has_only_written = series.row is not None and series.row.fail_reason == WROTE_TO_STDERR
+    return has_only_written and not job.options.fails_when.retries_stderr
 
 
 def _has_started(series: Series) -> bool:

@@ -101,7 +101,7 @@ async def test_a_timeout_or_a_cancel_reaches_the_engine_after_a_long_outage(flee
 @virtual
 async def test_missing_output_is_marked_for_searches_and_is_not_the_error_of_an_alert(fleet, engine, ends):
     ends.append(RunEnd(1, missing_output="it was rotated"))
-    async with fleet.running(**make_job("job", lasts=2)) as (a,):
+    async with fleet.running(**make_job("job", lasts=2, captureStdout=False)) as (a,):
         await fleet.wait_until(1)
         (live,) = a.snapshot().live["job"]
         cuts = [line.cut_reason async for line in a.host.output(live.key.run_id)]

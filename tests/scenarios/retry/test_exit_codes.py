@@ -93,6 +93,7 @@ async def test_a_note_on_stderr_alerts_at_once_and_no_catch_up_repeats_the_work(
         texts = [template_variables(each)["message"] for each in world.messages]
         assert len(texts) == 2
         texts += [(await type_in(node, command)).text for command in ("why job", "audit --to-repair")]
+        assert "may have succeeded" in (await type_in(node, "rerun --to-repair --yes")).text
         node.kill()
         await world.start_until(200)
     assert len(world.starts) == 1
