@@ -173,7 +173,8 @@ class RetryTakeover:
         )
         if is_offered and self._earlier_starts.is_logged_as_started(name, planned):
             return Settle(SettleReason.LAUNCHED)
-        if planned.is_pinned and get_writer(record) != self._retry_log.node:
+        is_pinned_elsewhere = planned.is_pinned and get_writer(record) != self._retry_log.node
+        if is_pinned_elsewhere and self._retry_log.supports_takeover:
             # It was planned before an edit of `clusterPolicy`. A node that lacks the edit starts it without the lock.
             action = decide_in_scan(record, facts, grace=TAKEOVER_GRACE, now=now)
             return Settle(SettleReason.OWNER_MOVED) if isinstance(action, TakeOver) else action
