@@ -81,7 +81,9 @@ class KubernetesElection(LeaseBackend):
 
     async def rehearse(self) -> None:
         """Check that the credentials load."""
-        await self._connect()
+        transport = await self._connect()
+        if isinstance(transport, library.LibraryTransport):
+            await transport.require_client()
 
     async def run(self, host: Host, *, task_status: Started) -> None:
         """Run the election. Raise ``PluginError`` before starting if the credentials do not load."""

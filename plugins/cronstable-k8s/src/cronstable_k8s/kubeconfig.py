@@ -31,6 +31,7 @@ class Target(Struct, frozen=True):
 
     ``needs_library`` names a kubeconfig key in use that only the official client supports.
     ``impersonation`` holds the headers for ``as`` and its related keys. ``proxy`` is the ``proxy-url``.
+    ``program`` is the command of ``exec``, without its arguments.
     """
 
     server: str
@@ -43,6 +44,7 @@ class Target(Struct, frozen=True):
     needs_library: str | None = None
     impersonation: tuple[tuple[str, str], ...] = ()
     proxy: str | None = None
+    program: str | None = None
 
     def __repr__(self) -> str:
         return f"Target({redact(self.server)})"
@@ -107,12 +109,18 @@ def _build_target(
         needs_library=_find_unsupported(cluster, user),
         impersonation=_parse_impersonation(user, path),
         proxy=_parse_proxy(cluster, path),
+        program=_find_program(user),
     )
     if bool(target.cert) != bool(target.key):
         raise PluginError(f"{path}: client-certificate and client-key go together: one of them is missing")
     if server.startswith("http://") and (target.token or target.cert):
         raise PluginError(f"{path}: {server} is not https://, and the credentials would cross the network in the clear")
     return target
+
+
+def _find_program(user: Mapping[str, object]) -> str | None:
+    section = user.get("exec")
+    return _get_text(section, "command") if isinstance(section, Mapping) else None
 
 
 def _parse_impersonation(user: Mapping[str, object], path: str) -> tuple[tuple[str, str], ...]:

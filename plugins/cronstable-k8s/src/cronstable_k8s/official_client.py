@@ -2,7 +2,8 @@
 
 Its calls block, so they run in threads. The package has no type hints and is imported by name, only here.
 The package reads ``tokenFile`` only once, ignores impersonation and, in many releases, ``proxy-url``. They are handled
-here instead.
+here instead. It also only logs the failure of a credential program, and keeps credentials that the apiserver refuses.
+So the transport builds a new client in both cases.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import base64
 import importlib
 import importlib.util
+import math
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -34,6 +36,10 @@ LANE: Final = "cronstable-k8s-client"
 
 LOAD_TIMEOUT: Seconds = 20.0
 """Seconds allowed for importing the package and running a credential program."""
+
+FIRST_LOGIN_PAUSE: Seconds = 1.0
+MAX_LOGIN_PAUSE: Seconds = 15.0
+"""The pause between two logins doubles up to this, until the apiserver accepts the credentials."""
 
 THREAD_GRACE: Seconds = 1.0
 """Seconds that a thread may take beyond the client's own timeout."""
@@ -64,12 +70,18 @@ class _Configuration(Protocol):
     """``kubernetes.client.Configuration``. ``auth_settings`` refreshes the token when needed."""
 
     host: str
+    api_key: Mapping[str, str]
+    cert_file: str | None
     verify_ssl: bool
     proxy: str | None
     no_proxy: str | None
     proxy_headers: Mapping[str, str] | None
 
     def auth_settings(self) -> Mapping[str, Mapping[str, str]]: ...
+
+
+class ProgramFailed(PluginError):
+    """The kubeconfig's credential program has given no credentials. Its next run may succeed."""
 
 
 def is_installed() -> bool:
@@ -89,14 +101,18 @@ class LoadedClient(Struct, frozen=True):
 
 
 async def connect(host: Host, settings: KubernetesSettings, lane: str = LANE) -> LibraryTransport:
-    """Load the package and the credentials. Raise ``PluginError`` if either is missing."""
+    """Load the package and the credentials. Raise ``PluginError`` if either is missing.
+
+    The failure of a credential program is no error here. The transport runs the program again for its requests.
+    """
     if not is_installed():
         raise PluginError(
             f"cluster.kubernetes.clientLibrary: library, and its package is not installed: {INSTALL_COMMAND}"
         )
     load = partial(make, settings)
     client = Reloading(host, settings.section, load, lane=lane, timeout=LOAD_TIMEOUT, source="the client library")
-    await client.load()
+    with suppress(ProgramFailed):
+        await client.load()
     return LibraryTransport(host, settings, client, lane)
 
 
@@ -119,6 +135,9 @@ def make(settings: KubernetesSettings, watch: Watch) -> LoadedClient:
         pool = api.ApiClient(configuration).rest_client.pool_manager
     except Exception as error:  # noqa: BLE001 - the package has no common exception type
         raise PluginError(f"{settings.section}: the client library found no credentials: {_summarize(error)}") from None
+    has_credentials = bool(configuration.api_key or configuration.cert_file)
+    if target.program is not None and not has_credentials:
+        raise ProgramFailed(f"{settings.section}: the credential program {target.program} failed; see the log")
     _set_tls_context(pool, configuration)
     pool.connection_pool_kw["socket_options"] = list_socket_options()
     return LoadedClient(pool, configuration, token, target.impersonation)
@@ -143,7 +162,7 @@ def _set_tls_context(pool: _Pool, configuration: _Configuration) -> None:
 
 
 class LibraryTransport:
-    """A ``Transport`` over the official client, which is rebuilt when one of its files changes."""
+    """A ``Transport`` over the official client, which is rebuilt when its files change or its credentials fail."""
 
     def __init__(self, host: Host, settings: KubernetesSettings, client: Reloading[LoadedClient], lane: str) -> None:
         self._host = host
@@ -151,6 +170,11 @@ class LibraryTransport:
         self._client = client
         self._lane = lane
         self._stream_lanes: set[str] = set()
+        self._login_lock = anyio.Lock()
+        self._login_error = ""
+        self._login_pause = FIRST_LOGIN_PAUSE
+        self._next_login = -math.inf
+        self._doubted: LoadedClient | None = None  # the client whose credentials may have expired
 
     @property
     def server(self) -> str:
@@ -160,17 +184,64 @@ class LibraryTransport:
 
     async def poll_files(self) -> None:
         """Reload changed files periodically, until cancelled. Keep the old client if they fail to load."""
-        await self._client.poll(FILE_POLL_INTERVAL)
+        while True:
+            await self._host.clock.sleep(FILE_POLL_INTERVAL)
+            if self._needs_login:
+                await self._log_in()  # A request's deadline may be too short for the credential program.
+            else:
+                await self._client.refresh()
+
+    async def require_client(self) -> LoadedClient:
+        """Return the client. Raise ``OSError`` if there are no credentials, so that no request is anonymous."""
+        if not self._client.is_loaded:
+            await self._log_in()
+        if not self._client.is_loaded:
+            raise OSError(self._login_error)
+        return self._client.value
 
     async def request(self, method: str, path: str, content: bytes = b"", *, timeout: Seconds) -> HttpResponse:
-        """Send one request. After a 401, retry once if the credentials have changed."""
-        used = self._client.value
-        answer = await self._send(method, path, content, timeout)
-        if answer.status == UNAUTHORIZED:
-            await self._client.refresh()
-            if self._client.value is not used:
-                return await self._send(method, path, content, timeout)
+        """Send one request. A 401 proves that it was not executed, so it is then sent once more after a new login."""
+        used = await self.require_client()
+        try:
+            answer = await self._send(method, path, content, timeout)
+        except ConnectionResetError:
+            self._doubted = used  # A proxy refuses an expired client certificate in the handshake, without a 401.
+            raise
+        await self._note_status(used, answer.status)
+        if answer.status == UNAUTHORIZED and self._client.value is not used:
+            answer = await self._send(method, path, content, timeout)
         return answer
+
+    @property
+    def _needs_login(self) -> bool:
+        return not self._client.is_loaded or self._client.value is self._doubted
+
+    async def _note_status(self, used: LoadedClient, status: int) -> None:
+        """Log in again if the apiserver has refused the current client."""
+        if used is not self._client.value:
+            return
+        if status == UNAUTHORIZED:
+            self._doubted = used
+            await self._log_in()
+        else:
+            self._doubted, self._login_pause = None, FIRST_LOGIN_PAUSE
+
+    async def _log_in(self) -> None:
+        """Build a new client, which runs the credential program. Concurrent requests share one run."""
+        clock = self._host.clock
+        async with self._login_lock:
+            if not self._needs_login or clock.now().boot < self._next_login:
+                return
+            try:
+                await self._client.load()
+            except PluginError as error:
+                if str(error) != self._login_error:
+                    self._host.log.warning("%s (retrying)", error)
+                self._login_error = str(error)
+            else:
+                self._login_error = ""
+            self._next_login = clock.now().boot + self._login_pause
+            self._login_pause = min(2 * self._login_pause, MAX_LOGIN_PAUSE)
 
     async def _send(self, method: str, path: str, content: bytes, timeout: Seconds) -> HttpResponse:
         def call() -> HttpResponse:
@@ -187,6 +258,7 @@ class LibraryTransport:
     @asynccontextmanager
     async def stream(self, path: str, *, timeout: Seconds, duration: Seconds) -> AsyncIterator[HttpStream]:
         """See ``Transport.stream``. The thread of an abandoned stream ends after ``duration`` seconds."""
+        used = await self.require_client()
         open_stream = partial(self._call, "GET", path, b"", (timeout, duration + timeout))
         # Each stream has a thread lane of its own, so that no call queues behind it.
         lanes = (f"{self._lane}-stream-{number}" for number in count())
@@ -196,6 +268,7 @@ class LibraryTransport:
             stack.callback(self._stream_lanes.remove, lane)
             answer = await self._host.threads.run(open_stream, timeout=timeout + THREAD_GRACE, lane=lane)
             stack.push_async_callback(self._close, answer, lane)
+            await self._note_status(used, answer.status)  # After a 401, the caller opens the stream again.
             pieces = self._read_pieces(answer, duration + timeout, lane)
             yield HttpByteStream(answer.status, _lower(answer.headers), split_lines(pieces), pieces)
 

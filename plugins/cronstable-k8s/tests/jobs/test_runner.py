@@ -464,6 +464,16 @@ def test_a_webhook_that_is_down_leaves_no_doubt(play, free_ports):
 
 
 @only_stand_in
+def test_a_short_refusal_of_the_credentials_costs_no_run(play):
+    @play
+    async def _(world):
+        answers = [HttpResponse(401, {}, b"")] * 2
+        world.http.intercept = lambda method, *_: method == "POST" and answers and answers.pop()
+        await world.start()
+        assert (answers, await world.count_running()) == ([], 1)
+
+
+@only_stand_in
 def test_throttling_a_rotated_token_and_an_expired_watch_lose_no_run(play):
     @play
     async def _(world):

@@ -30,12 +30,13 @@ from cronstable_k8s.jobs.objects import DIGEST, Job
 from cronstable_k8s.jobs.settings import JobSettings, check_params, parse
 from cronstable_k8s.jobs.spec import build_job, name_job, quote_safely
 from cronstable_k8s.jobs.verdicts import CANCELLED, add_cause
+from cronstable_k8s.transport import UNAUTHORIZED
 
 ROLES_DELAY: Final[Seconds] = 0.5
 """The wait before a 403 is believed. An apiserver that has just started refuses everything until it has its roles."""
 OUTAGE_DELAY: Final[Seconds] = 2.0
 OUTAGE_TRIES: Final = 3
-"""How often a creation is tried while the apiserver or an admission webhook cannot be reached."""
+"""How often a creation is tried while the apiserver, a login service or an admission webhook cannot be reached."""
 PATIENCE: Final[Seconds] = 25.0
 """How long a refused creation is repeated at most. After 30 s, the host would call the start unconfirmed."""
 
@@ -148,7 +149,8 @@ def _choose_delay(answer: HttpResponse, tries: int) -> Seconds | None:
         return max(delay, ROLES_DELAY)
     if answer.status == 403 and tries == 1:
         return ROLES_DELAY
-    return OUTAGE_DELAY if answer.status >= 500 and _is_refusal(answer) and tries < OUTAGE_TRIES else None
+    is_outage = answer.status == UNAUTHORIZED or answer.status >= 500
+    return OUTAGE_DELAY if is_outage and _is_refusal(answer) and tries < OUTAGE_TRIES else None
 
 
 def _is_refusal(answer: HttpResponse) -> bool:
