@@ -178,8 +178,8 @@ class Components:
     alert_grouper: AlertGrouper
     alert_sender: AlertSender
     lost_group_finder: LostGroupFinder
-    untold_finder: UntoldFinder
     result_reporter: ResultReporter
+    untold_finder: UntoldFinder
 
     # retries.build_saved
     retry_leaving: RetryLeaving

@@ -123,17 +123,6 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         cluster=parts.cluster_manager,
         host=parts.daemon_host,
     )
-    parts.untold_finder = UntoldFinder(
-        loaded=parts.loaded_config,
-        gate=parts.gate,
-        state=parts.state_client,
-        versions=parts.job_versions,
-        mutes=parts.mute_tracker,
-        incidents=incidents,
-        alerts=parts.alert_sender,
-        advisers=parts.adviser_registry,
-        host=parts.daemon_host,
-    )
     parts.result_reporter = ResultReporter(
         tasks=parts.tasks,
         loaded=parts.loaded_config,
@@ -147,8 +136,19 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         alerts=parts.alert_sender,
         grouper=parts.alert_grouper,
         observers=parts.observers,
-        clock=parts.clock,
-        log=parts.log,
+        host=parts.daemon_host,
+    )
+    parts.untold_finder = UntoldFinder(
+        loaded=parts.loaded_config,
+        gate=parts.gate,
+        state=parts.state_client,
+        versions=parts.job_versions,
+        mutes=parts.mute_tracker,
+        incidents=incidents,
+        alerts=parts.alert_sender,
+        reporter=parts.result_reporter,
+        advisers=parts.adviser_registry,
+        host=parts.daemon_host,
     )
 
 

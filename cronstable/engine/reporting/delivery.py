@@ -35,7 +35,7 @@ from cronstable.messages.notifier_calls import CREATE_TIMEOUT, SEND_TIMEOUT, TIM
 from cronstable.model.clock import Seconds
 from cronstable.model.config_faults import RELOAD_EVENTS
 from cronstable.model.events import UndeliveredReport
-from cronstable.model.hooks import FAILURE_EVENTS
+from cronstable.model.hooks import PROBLEM_EVENTS
 from cronstable.model.job import MASK_KEY, Json
 from cronstable.model.output import discard_output, fit_into_queue, shorten_output
 from cronstable.plugin.contract.host import Host
@@ -472,8 +472,8 @@ class MessageDeliverer:
 
 
 def _as_failure_report(message: Message) -> Report | None:
-    """Return the message if it is for a failure hook. ``AlertSender`` resends alerts itself."""
-    if isinstance(message, Report) and message.alert is None and message.event in FAILURE_EVENTS:
+    """Return the message if it is for a failure hook or ``onLate``. ``AlertSender`` resends alerts itself."""
+    if isinstance(message, Report) and message.alert is None and message.event in PROBLEM_EVENTS:
         return message
     return None
 

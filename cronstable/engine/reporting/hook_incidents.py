@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.advisers import AdviserRegistry
-from cronstable.engine.reporting.alert_output import add_output
 from cronstable.engine.reporting.destinations import Destinations
 from cronstable.engine.reporting.incident_queue import IncidentQueue, if_present
 from cronstable.engine.reporting.incidents import IncidentStore, is_of_a_node
@@ -129,10 +128,13 @@ class HookIncidents:
 
         self._queue.submit(self._name(job), change, confirm)
 
-    def release(self, job: Job, reports: Mapping[str, Report | None], *, is_adopted: bool) -> None:
-        """Forget that these hooks were held, and send their reports. None stands for a problem that has ended.
+    def release(
+        self, job: Job, reports: Mapping[str, Report | None], send: Callable[[Report], None], *, is_adopted: bool
+    ) -> None:
+        """Forget that these hooks were held, and ``send`` their reports. None stands for a problem that has ended.
 
-        The compare-and-swap lets only one node send. With ``is_adopted``, the hooks were held in a store that is gone.
+        The compare-and-swap lets only one node send. A crash in the moment after it loses the reports, because the
+        outbox has not saved them yet. With ``is_adopted``, the hooks were held in a store that is gone.
         """
         if not is_adopted and reports.keys().isdisjoint(self.list_held(job)):
             return
@@ -148,13 +150,11 @@ class HookIncidents:
                     incident = self._add_page(incident, job, report.event)
             return keep_if_needed(replace(incident, held=tuple(hook for hook in incident.held if hook not in reports)))
 
-        async def send(before: Incident | None, after: Incident | None) -> None:
+        async def send_all(before: Incident | None, after: Incident | None) -> None:
             for report in due:
-                record = await add_output(self._host, report.job, report.record)
-                with_output = dataclasses.replace(report, record=record)
-                self._reports.send_to(with_output, self._reports.list_mutable(job, report.event))
+                send(report)
 
-        self._queue.submit(self._name(job), change, send)
+        self._queue.submit(self._name(job), change, send_all)
 
     def make_late_report(self, job: Job, checks: Iterable[str], snapshot: HostSnapshot) -> Report:
         """Return the report that a job still breaks the limits of these checks."""

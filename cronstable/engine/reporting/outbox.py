@@ -25,6 +25,7 @@ from cronstable.engine.state.rules import result_entries as entries
 from cronstable.engine.state.rules.result_entries import REPORT, ROW, Recipient
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.hooks import Lateness
 from cronstable.model.job import Json
 from cronstable.model.output import strip_output
 from cronstable.model.runs import Outcome, RunRecord, Trigger
@@ -53,6 +54,7 @@ class _PendingResult(Struct, eq=False):
     recipients: set[Recipient] = field(default_factory=set)
     holds_claim: bool = False
     entries: set[str] = field(default_factory=set)  # their keys
+    breach: Lateness | None = None  # for the reports of `onLate`
 
     @property
     def is_failure(self) -> bool:
@@ -114,9 +116,10 @@ class Outbox(RunObserver):
 
     # -- reports ------------------------------------------------------------------------------------------------------
 
-    def add_reports(self, record: RunRecord, recipients: Collection[Recipient]) -> None:
-        """Keep the reports of a failure until each of the ``recipients`` is acknowledged."""
+    def add_reports(self, record: RunRecord, recipients: Collection[Recipient], breach: Lateness | None = None) -> None:
+        """Keep the reports of a failure or a ``breach`` until each of the ``recipients`` is acknowledged."""
         if (result := self._open(record)) is not None:
+            result.breach = breach
             result.recipients.update(recipients)
             self._update(result)
 
@@ -191,6 +194,7 @@ class Outbox(RunObserver):
             self._store.remove(key)
             return None
         result.due_at = AT_ONCE
+        result.breach = entries.unpack_breach(entry)
         if key not in result.entries:
             self._add_entry(result, key, entry)
         return result, found[1]
@@ -254,7 +258,7 @@ class Outbox(RunObserver):
             result.entries.remove(key)
             self._store.remove(key)
         for key in [key for key in wanted if key not in result.entries]:
-            value = entries.pack(result.record, self._loaded.node, wanted[key])
+            value = entries.pack(result.record, self._loaded.node, wanted[key], result.breach)
             replaces_report = had_reports and wanted[key]  # It takes the room of the entry that was just removed.
             if replaces_report or self._store.can_take(key, value, is_failure=result.is_failure):
                 self._add_entry(result, key, value)

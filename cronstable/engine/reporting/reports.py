@@ -27,7 +27,7 @@ from cronstable.messages.group_text import list_jobs
 from cronstable.messages.report_text import is_silent
 from cronstable.model.config_faults import RELOAD_EVENTS
 from cronstable.model.events import UndeliveredReport
-from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
+from cronstable.model.hooks import FAILURE_EVENTS, PROBLEM_EVENTS, JobEvent
 from cronstable.model.job import MASK_KEY, Job, Json
 from cronstable.model.output import choose_output, discard_output
 from cronstable.plugin.contract.host import Host
@@ -137,7 +137,7 @@ class ReportSender(RunObserver):
     def send_to(self, report: Report, reporters: Collection[str]) -> None:
         """Queue a report for some of its reporters. A mute leaves out those that tell a person of a problem."""
         held = []
-        if report.event != "onSuccess" and self.is_muted(report.job.name):
+        if report.event in PROBLEM_EVENTS and self.is_muted(report.job.name):
             held = [name for name in self.list_mutable(report.job, report.event) if name in reporters]
         sections = get_sections(report.job, report.event)
         self._submit(report, {name: sections.get(name) for name in reporters if name not in held}, report.job.name)
@@ -156,10 +156,9 @@ class ReportSender(RunObserver):
         return [name for name in names if hook not in self._notifiers[name].descriptor.unmuted_hooks]
 
     def _end_deliveries(self, report: Report, reporters: Collection[str]) -> None:
-        """Let the outbox drop a failure that a mute has held back."""
-        if report.event in FAILURE_EVENTS:
-            for name in reporters:
-                self._observers.notify(RunObserver.on_delivery_ended, report, name)
+        """Let the outbox drop a report that a mute has held back."""
+        for name in reporters:
+            self._observers.notify(RunObserver.on_delivery_ended, report, name)
 
     def send_alert(
         self,

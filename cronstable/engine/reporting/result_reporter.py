@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import logging
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 import anyio
@@ -16,6 +16,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.reporting.alert_output import add_output
 from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.reporting.groups import AlertGrouper
 from cronstable.engine.reporting.outbox import Outbox
@@ -25,14 +26,15 @@ from cronstable.engine.state.deduplicator import ActionDeduplicator, make_report
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules import result_entries as entries
 from cronstable.engine.state.rules.result_entries import ALERT, REPORT, Recipient
-from cronstable.model.clock import Clock, Seconds
+from cronstable.model.clock import Seconds
 from cronstable.model.cluster_runs import describe_unended
-from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, select_hooks
+from cronstable.model.hooks import FAILURE_EVENTS, PROBLEM_EVENTS, JobEvent, Lateness, select_hooks
 from cronstable.model.job import Job, Json, get_alert_policy
 from cronstable.model.log_fields import about_run
 from cronstable.model.open_run import is_repeated_from_memory, needs_repeat
 from cronstable.model.rows import make_unknown_end_row
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
+from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.bounded_dict import BoundedDict
 from cronstable.system.shared_read import SharedRead
@@ -88,10 +90,11 @@ class ResultReporter(RunObserver):
     _alerts: AlertSender
     _grouper: AlertGrouper
     _observers: Observers
-    _clock: Clock
-    _log: logging.Logger
+    _host: Host
 
     def __attrs_post_init__(self) -> None:
+        self._clock = self._host.clock
+        self._log = self._host.log
         self._once_keys = SharedRead(self._deduplicator.read_keys)
         self._turns: dict[str, anyio.Event] = {}  # by job: set when its latest delayed events are published
         self._uncounted: dict[str, deque[RunRecord]] = {}  # by job: failures that its alert may not have kept
@@ -134,6 +137,26 @@ class ResultReporter(RunObserver):
     def report_error(self, job: Job, record: RunRecord) -> None:
         """Report a problem that is not the result of a run. This avoids the outbox, which may be what has failed."""
         self._observers.notify(RunObserver.on_report, Report("onFailure", job, record, self._loaded.hostname))
+
+    def report_held(self, report: Report) -> None:
+        """Send a report that a mute has held back. The outbox has it while its output is being read."""
+        reporters = self._reports.list_mutable(report.job, report.event)
+        self._keep(report, reporters)
+        self._tasks.start_soon(self._send_held, report, reporters, self._take_turn(report.job.name))
+
+    async def _send_held(self, report: Report, reporters: Collection[str], turn: _Turn) -> None:
+        record = await add_output(self._host, report.job, report.record)
+        await turn.wait()
+        self._reports.send_to(replace(report, record=record), reporters)
+        self._end_turn(turn)
+
+    def on_report(self, report: Report) -> None:
+        """Keep a report of ``onLate`` in the outbox. No run has caused it, so it has not passed ``_publish``."""
+        if report.event == "onLate" and (reporters := self._list_recipients(report)):
+            self._keep(report, reporters)
+
+    def _keep(self, report: Report, reporters: Collection[str]) -> None:
+        self._outbox.add_reports(report.record, [(report.event, name) for name in reporters], report.facts)
 
     def on_stuck(self, job: Job, run: LiveRun) -> None:
         """Report the run as a failure, unless ``alert.onMissed`` covers it. It may never have a result to report."""
@@ -184,10 +207,12 @@ class ResultReporter(RunObserver):
             del self._turns[turn.job]
 
     def _list_recipients(self, report: Report) -> list[str]:
-        if report.event not in FAILURE_EVENTS:
+        if report.event not in PROBLEM_EVENTS:
             return []
         reporters = self._reports.list_reporters(report)
-        return [*reporters, ALERT] if report.job.options.has_alert else reporters
+        if report.event in FAILURE_EVENTS and report.job.options.has_alert:
+            reporters.append(ALERT)
+        return reporters
 
     def _notify(self, reports: Sequence[Report], recipients: Collection[Recipient]) -> None:
         for report in reports:
@@ -316,9 +341,11 @@ class ResultReporter(RunObserver):
             record, recipients = found
             self.take(record.key.run_id)
             turn = self._take_turn(record.key.job)
-            self._tasks.start_soon(self._send_inherited, key, record, recipients, turn)
+            self._tasks.start_soon(self._send_inherited, key, record, entries.unpack_breach(entry), recipients, turn)
 
-    async def _send_inherited(self, key: str, record: RunRecord, recipients: set[Recipient], turn: _Turn) -> None:
+    async def _send_inherited(
+        self, key: str, record: RunRecord, breach: Lateness | None, recipients: set[Recipient], turn: _Turn
+    ) -> None:
         """Send the reports of an inherited entry, unless the state store shows that they have gone out."""
         name = record.key.job
         rows = None
@@ -332,32 +359,28 @@ class ResultReporter(RunObserver):
         await turn.wait()
         job = self._loaded.find_job(name)
         if job is None and not is_reported:
-            self._log.warning(
-                "job %s: the failure of run %s is not reported: no such job",
-                name,
-                record.key.run_id,
-                extra=about_run(record.key),
-            )
+            subject = _name_problem(record)
+            self._log.warning("job %s: %s is not reported: no such job", name, subject, extra=about_run(record.key))
         sent: set[Recipient] = set()
         if job is not None and not is_reported:
-            sent = self._resend(job, record, recipients, rows or ())
+            sent = self._resend(job, record, breach, recipients, rows or ())
         self._outbox.acknowledge(record, recipients - sent)
         self._end_turn(turn)
 
     def _resend(
-        self, job: Job, record: RunRecord, recipients: set[Recipient], rows: Sequence[RunRecord]
+        self,
+        job: Job,
+        record: RunRecord,
+        breach: Lateness | None,
+        recipients: set[Recipient],
+        rows: Sequence[RunRecord],
     ) -> set[Recipient]:
         """Queue inherited reports for the ``recipients`` that the job still has, and return those."""
-        self._log.info(
-            "job %s: reporting the failure of run %s for %s",
-            job.name,
-            record.key.run_id,
-            record.node,
-            extra=about_run(record.key),
-        )
+        subject = _name_problem(record)
+        self._log.info("job %s: reporting %s for %s", job.name, subject, record.node, extra=about_run(record.key))
         sent: set[Recipient] = set()
-        for event in FAILURE_EVENTS:
-            report = Report(event, job, record, self._loaded.hostname)
+        for event in PROBLEM_EVENTS:
+            report = Report(event, job, record, self._loaded.hostname, facts=breach)
             names = [name for name in self._list_recipients(report) if (event, name) in recipients]
             sent.update((event, name) for name in names)
             self._reports.send_to(report, [name for name in names if name != ALERT])
@@ -382,3 +405,7 @@ class ResultReporter(RunObserver):
                 if (job := self._loaded.jobs.get(name)) is not None:
                     await self._check_alert(job)
             await self._mark_unlogged(sorted(self._reported))
+
+
+def _name_problem(record: RunRecord) -> str:
+    return f"the failure of run {record.key.run_id}" if record.key.run_id else f"a problem ({record.fail_reason})"

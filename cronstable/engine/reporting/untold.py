@@ -23,6 +23,7 @@ from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.reporting.incident_queue import find_only_node
 from cronstable.engine.reporting.incidents import IncidentStore, is_for_hooks
 from cronstable.engine.reporting.job_runs import select_runs
+from cronstable.engine.reporting.result_reporter import ResultReporter
 from cronstable.engine.reporting.rules.alerts import is_untold
 from cronstable.engine.reporting.rules.untold import is_news, list_problems, make_hook_row
 from cronstable.engine.scope import is_every_node
@@ -69,6 +70,7 @@ class UntoldFinder:
     _mutes: PauseTracker
     _incidents: IncidentStore
     _alerts: AlertSender
+    _reporter: ResultReporter
     _advisers: AdviserRegistry
     _host: Host
 
@@ -204,7 +206,7 @@ class UntoldFinder:
         if problem is None and job.name in snapshot.unread_jobs:
             # The unread rows may have work to repair. With a store on each node, they stay unread while a node is down.
             self._has_news = True
-            self._hooks.release(job, self._make_late_report(job, snapshot), is_adopted=False)
+            self._release(job, {}, snapshot, is_adopted=False)
             return
         self._requests.pop(job.name, None)
         is_unmuted = request is not None and request.event is _Event.UNMUTED
@@ -213,7 +215,14 @@ class UntoldFinder:
         if held or is_adopted:
             failure = next((row for row in problems if not row.missed), None)
             reports = self._make_failure_reports(job, failure, snapshot) if is_teller else _NO_FAILURE
-            self._hooks.release(job, {**reports, **self._make_late_report(job, snapshot)}, is_adopted=is_adopted)
+            self._release(job, reports, snapshot, is_adopted=is_adopted)
+
+    def _release(
+        self, job: Job, failures: Mapping[str, Report | None], snapshot: HostSnapshot, *, is_adopted: bool
+    ) -> None:
+        """Pass the held reports among ``failures``, and a held ``onLate``, to the outbox."""
+        reports = {**failures, **self._make_late_report(job, snapshot)}
+        self._hooks.release(job, reports, self._reporter.report_held, is_adopted=is_adopted)
 
     def _is_news_of_miss(self, job: Job, row: RunRecord, request: _Request | None) -> bool:
         """Return True if the job's alert tells of a miss that is known only from its row."""

@@ -6,9 +6,11 @@ import hashlib
 from collections.abc import Collection, Mapping
 from typing import Final, TypeAlias
 
+from msgspec import to_builtins
+
 from cronstable.engine.state.rules.records import decode_run, encode_run
 from cronstable.model.decoding import decode_as
-from cronstable.model.hooks import JobEvent
+from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Json
 from cronstable.model.runs import RunRecord, rank_certainty
 
@@ -35,7 +37,7 @@ _COLUMNS: Final[Mapping[str, Json]] = {
     "trigger": "schedule",
 }
 """The fields of a stored row that an entry lists without their names. Usual values at the end are left out."""
-_EVENTS: Final[Mapping[str, JobEvent]] = {"f": "onFailure", "p": "onPermanentFailure"}
+_EVENTS: Final[Mapping[str, JobEvent]] = {"f": "onFailure", "p": "onPermanentFailure", "l": "onLate"}
 """An entry lists each recipient as the letter of its event, followed by the reporter's name."""
 _LETTERS: Final = {event: letter for letter, event in _EVENTS.items()}
 _SUFFIXES: Final = ("~0", "~1", "")
@@ -60,7 +62,9 @@ def make_report_key(name: str, recipients: Collection[Recipient]) -> str:
     return f"{REPORT}{name}/{_hash(sorted(recipients), 3)}"
 
 
-def pack(record: RunRecord, node: str, recipients: Collection[Recipient] = ()) -> dict[str, Json]:
+def pack(
+    record: RunRecord, node: str, recipients: Collection[Recipient] = (), breach: Lateness | None = None
+) -> dict[str, Json]:
     """Return the value of an entry. It has no output. ``node`` is used if the record names none."""
     # The outbox has little room. The entry's key has the run's id, and the job's versions give its date.
     row = {name: value for name, value in encode_run(record, node).items() if name not in ("runId", "date", "zone")}
@@ -74,8 +78,15 @@ def pack(record: RunRecord, node: str, recipients: Collection[Recipient] = ()) -
         columns.pop()
     value: dict[str, Json] = {"r": [record.key.job, *columns], **row}
     if recipients:
-        value["to"] = [*sorted(_LETTERS[event] + name for event, name in recipients if event in _LETTERS)]
+        value["to"] = [*sorted(_LETTERS[event] + name for event, name in recipients)]
+    if breach is not None:
+        value["breach"] = to_builtins(breach)
     return value
+
+
+def unpack_breach(value: Mapping[str, Json]) -> Lateness | None:
+    """Return the broken limit that an entry of ``onLate`` is about."""
+    return decode_as(Lateness, value.get("breach"))
 
 
 def is_row_of(job: str, key: str, value: Mapping[str, Json]) -> bool:
