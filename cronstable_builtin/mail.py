@@ -128,7 +128,6 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:
         parse=parse_mailto,
         review_secret=_review_mailto_password,
         check=check,
-        unmuted_hooks=("onFailure",),  # There it sends only the output of a run.
     )
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import structs
 
-from cronstable.api import Host, Message, Notifier, Report
+from cronstable.api import Host, Message, Notifier, Outcome, Report, RunRecord
 from cronstable_builtin import mail
 
 _SUBJECT: Final = (
@@ -46,9 +46,25 @@ def _explain_unsent(report: Report) -> str | None:
     if report.event != "onFailure":
         return None
     has_output = bool(report.record.stdout or report.record.stderr)
-    if report.alert is None:
-        return None if has_output else "no mail is sent for a failure without output"
-    on_failure = report.job.options.raw.get("onFailure")
+    if report.alert is not None:
+        return "`onFailure` has mailed this run" if _is_mailed_by_hook(report, has_output=has_output) else None
+    if has_output or _has_lost_output(report.record):
+        return None
+    return "no mail is sent for a failure without output"
+
+
+def _is_mailed_by_hook(alert: Report, *, has_output: bool) -> bool:
+    options = alert.job.options
+    on_failure = options.raw.get("onFailure")
     reporters = on_failure.get("report") if isinstance(on_failure, Mapping) else None
-    is_mailed = has_output and isinstance(reporters, Mapping) and bool(reporters.get("mailto"))
-    return "`onFailure` has mailed this run" if is_mailed else None
+    if not (isinstance(reporters, Mapping) and reporters.get("mailto")):
+        return False
+    # Otherwise the lost output may have been on a stream that no report gets, and the hook has sent nothing.
+    keeps_all = options.capture_stdout and options.capture_stderr and options.save_limit > 0
+    return has_output or (keeps_all and _has_lost_output(alert.record))
+
+
+def _has_lost_output(record: RunRecord) -> bool:
+    """Return True if a failed run has printed something that its record lacks, as after a restart of the daemon."""
+    has_printed = record.outcome is Outcome.FAILURE and record.started_at is not None and not record.is_silent
+    return has_printed and record.stdout is None and record.stderr is None

@@ -9,10 +9,17 @@ from attrs import define
 
 from cronstable.engine.gate.rules.pauses import PauseChange
 from cronstable.model.clock import Seconds
+from cronstable.model.printable import format_names
 from cronstable.plugin.contract.commands import Done
 from cronstable_builtin.cluster_view.rules.node_status import POLL_INTERVAL, QUICK_INTERVAL
 from cronstable_builtin.cluster_view.shared_runs import SharedRuns
-from cronstable_builtin.control.pause_commands import CHECK_INTERVAL, NOT_CONNECTED, THROUGH_STORE, PauseCommands
+from cronstable_builtin.control.pause_commands import (
+    CHECK_INTERVAL,
+    MAX_JOBS_NAMED,
+    NOT_CONNECTED,
+    THROUGH_STORE,
+    PauseCommands,
+)
 
 ANSWER_TIMEOUT: Final[Seconds] = POLL_INTERVAL + 2
 """How long a change waits for the other nodes. Each reads the statuses once in that time."""
@@ -30,9 +37,17 @@ class MuteCommands(PauseCommands):
     def _predict(self, change: PauseChange, *, is_group: bool) -> Done:
         done = replace(super()._predict(change, is_group=is_group), blocked=())  # The jobs' children still run.
         if change.pause is not None:
-            return done
+            return replace(done, message=self._name_monitors(change))
         unmuted = {each.job for each in done.replaced} - {each.job for each in done.kept}
         return replace(done, detail=len(unmuted))
+
+    def _name_monitors(self, change: PauseChange) -> str | None:
+        """Name the muted jobs that check in with a monitor. It would also raise an alarm if the check-ins stopped."""
+        jobs = [name for name in self._pauses.select(change) if self._loaded.jobs[name].options.raw.get("monitor")]
+        if not jobs:
+            return None
+        names = format_names(jobs, MAX_JOBS_NAMED)
+        return f"the `monitor` of {names} still gets the failures, so pause it in its service"
 
     async def _share(self, given: PauseChange, *, protects: bool) -> tuple[bool, str]:
         """Return whether each node that is up has confirmed the change, and a message for the operator."""

@@ -83,6 +83,8 @@ class PauseCommands:
         confirmed, message = await self._share(change, protects=protects)
         if (why := self._explain_protection(change)) is not None:  # This node has only now heard of that pause.
             confirmed, message = False, f"not confirmed: {why}"
+        if done.message is not None:
+            message = f"{message}; {done.message}"
         return replace(done, confirmed=confirmed, message=message)
 
     async def _learn_of_pauses(self) -> None:

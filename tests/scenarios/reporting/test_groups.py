@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.api import NotDelivered, template_variables
+from cronstable_builtin.mailto import OwnerMail
 from tests.daemons import DUE, Fleet, virtual
 from tests.setups import Containers, Etcd, GossipCluster, Guide, OneMachine, Split
 from tests.terminal import type_in
@@ -72,6 +73,8 @@ def make_site(setup, *jobs, **keys):
             name = provided.descriptor.name
             if name == "apprise":
                 return ChatAndPager(self, name)
+            if name == "mailto":
+                return OwnerMail(Room(self, name))
             return Room(self, settings.url.value.rpartition("/")[2] if name == "webhook" else name)
 
     def script(process):

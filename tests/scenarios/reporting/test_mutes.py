@@ -226,17 +226,139 @@ async def test_a_page_that_waits_for_a_repair_closes_after_a_further_failure_dur
 
 
 @virtual
-async def test_shell_hooks_mailto_and_check_ins_go_on_but_the_shell_of_an_alert_waits():
-    hooks = {"onFailure": {"report": {**REPORT["report"], **chat(), "mailto": {"to": "ann"}}}}
+async def test_shell_hooks_and_check_ins_go_on_but_the_shell_of_an_alert_waits():
+    hooks = {"onFailure": {"report": {**REPORT["report"], **chat()}}}
     monitor = {"url": {"value": "https://checks.example.org/x"}, "start": False}
     async with make_site(OneMachine, job("x", 10, alert=REPORT, monitor=monitor, **hooks)) as site:
         [node] = await site.start_all()
         await mute(node)
         await site.wait_until(END - 1)
-        assert sorted((each["room"], each["alert"]) for each in site.read) == [("mailto", None), ("shell", None)]
+        assert [(each["room"], each["alert"]) for each in site.read] == [("shell", None)]
         assert ["/fail" in str(url) for url in site.requests] == [True]
         await site.wait_until(END + 100)
-        assert sorted((each["room"], each["alert"]) for each in site.read[2:]) == [("ops", None), ("shell", "failing")]
+        assert sorted((each["room"], each["alert"]) for each in site.read[1:]) == [("ops", None), ("shell", "failing")]
+
+
+@pytest.mark.parametrize(("setup", "confirmed"), [(OneMachine, ""), (Guide, "; confirmed by a, b, c")])
+@virtual
+async def test_mute_names_the_monitors_that_go_on(setup, confirmed):
+    monitor = {"url": {"value": "https://checks.example.org/x"}}
+    jobs = job("db-dump", 900, monitor=monitor), job("db-sync", 900), job("loud", 900, monitor=monitor)
+    async with make_site(setup, *jobs) as site:
+        await site.start_all()
+        node = await site.wait_for_leader()
+        advice = "the `monitor` of db-dump still gets the failures, so pause it in its service"
+        assert (await type_in(node, "mute db-*")).text.endswith(f"{confirmed}; {advice}\n")
+        for command in "mute db-sync", "unmute db-*":
+            assert "monitor" not in (await type_in(node, command)).text
+
+
+def job_from_cron(name, *seconds):
+    mail = {"report": {"mailto": {"to": "ann"}}}
+    hooks = dict.fromkeys(("onSuccess", "onFailure", "alert"), mail)
+    return job(name, *seconds, captureStdout=True, failsWhen={"producesStderr": False}, **hooks)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@virtual
+async def test_a_job_from_cron_mails_its_successes_during_a_mute_and_one_failure_after_it(restarts):
+    def script(process):
+        process.stderr = b"" if process.job == "silent" else b"the database is down\n"
+
+    names = "broken", "silent", "chatty"
+    async with make_site(OneMachine, *(job_from_cron(name, 10, 20) for name in names)) as site:
+        site.script, site.failing = script, {"broken", "silent"}
+        [node] = await site.start_all()
+        await mute(node)
+        await site.wait_until(30)
+        if restarts:  # The output of the failures is then gone.
+            await site.restart(node)
+        await site.wait_until(END - 1)
+        assert list_alerts(site) == [("chatty", "onSuccess")] * 2
+        site.read.clear()
+        await site.wait_until(END + 700)
+        assert list_alerts(site) == [("broken", "onFailure"), ("silent", "failing")]
+
+
+@virtual
+async def test_the_failure_mail_of_a_job_from_cron_outlasts_a_restart_while_the_mail_server_is_down():
+    async with make_site(OneMachine, job_from_cron("x", 10)) as site:
+        site.down = {"mailto"}
+        [node] = await site.start_all()
+        await site.wait_until(30)
+        await node.stop()
+        site.down = set()
+        await site.restart(node)
+        await site.wait_until(700)
+        assert list_alerts(site) == [("x", "onFailure")]
+
+
+HELD_HOOKS = {
+    "onFailure": {"onFailure": {"report": chat()}},
+    "onPermanentFailure": {"onPermanentFailure": {"report": chat()}},
+    "onLate": {"onLate": {"report": chat()}, "sla": {"maxTimeSinceSuccessSeconds": 70}},
+}
+
+
+@pytest.mark.parametrize(
+    ("setup", "event"),
+    [
+        (OneMachine, "restart"),
+        (OneMachine, "crash"),
+        (Guide, "restart"),
+        (Guide, "death"),
+        (Containers, "restart"),
+        (GossipCluster, "restart"),
+    ],
+)
+@virtual
+async def test_held_reports_outlast_their_daemon_while_the_receiver_is_down(setup, event):
+    jobs = [job(hook, 10, **keys) for hook, keys in HELD_HOOKS.items()]
+    own = job("on-one-node", 10, clusterPolicy="PreferLeader", **HELD_HOOKS["onFailure"])
+    async with make_site(setup, *jobs, own) as site:
+        site.down = {"ops"}
+        await site.start_all()
+        await mute(leader := await site.wait_for_leader())
+        await site.wait_until(END + 70)
+        if event == "restart":
+            await leader.stop()
+        else:
+            leader.kill()
+        site.down = set()
+        if event != "death":
+            await site.restart(leader)
+        await site.wait_until(END + 400)
+        assert list_alerts(site) == sorted([("on-one-node", "onFailure"), *((hook, hook) for hook in HELD_HOOKS)])
+
+
+@pytest.mark.parametrize("setup", [Guide, GossipCluster])
+@virtual
+async def test_the_held_report_of_a_followers_own_job_outlasts_its_restart(setup):
+    async with make_site(setup, job("x", 10, clusterPolicy="EveryNode", **HELD_HOOKS["onFailure"])) as site:
+        site.down = {"ops"}
+        await site.start_all()
+        await mute(await site.wait_for_leader())
+        await site.wait_until(END + 70)
+        await (follower := find_follower(site)).stop()
+        site.down = set()
+        await site.restart(follower)
+        await site.wait_until(END + 400)
+        assert list_alerts(site) == [("x", "onFailure")] * 3
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@virtual
+async def test_a_breach_is_told_after_an_outage_of_its_receiver(restarts):
+    async with make_site(OneMachine, job("x", 10, **HELD_HOOKS["onLate"])) as site:
+        site.down = {"ops"}
+        [node] = await site.start_all()
+        await site.wait_until(300)
+        if restarts:
+            await site.restart(node)
+        site.down = set()
+        await site.wait_until(700)
+        assert list_alerts(site) == [("x", "onLate")]
+        assert (site.read[0]["sla_check"], site.read[0]["threshold_seconds"]) == ("maxTimeSinceSuccess", 70)
 
 
 @pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
