@@ -173,6 +173,21 @@ async def test_a_private_ca_and_a_corrected_secret_are_used(server, open_node, t
         await until(lambda: node.store.problem is None, within=120)
 
 
+@pytest.mark.parametrize("outdated", ["", "[default]\naws_access_key_id=old\naws_secret_access_key=old\n"])
+async def test_renewed_credentials_of_aws_itself_are_used(server, open_node, tmp_path, monkeypatch, outdated):
+    section, file = server.build_section(), tmp_path / "credentials"
+    key_id, secret = section.pop("accessKeyId")["value"], section.pop("secretAccessKey")["value"]
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_PROFILE"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(file))
+    file.write_text(outdated)
+    async with open_node(**section) as node:
+        node.start(texts=["text"]).close()
+        await until(lambda: node.store.problem, within=120)
+        file.write_text(f"[default]\naws_access_key_id={key_id}\naws_secret_access_key={secret}\n")
+        await wait_for_keys(server, section, ".index/job/run", LOG)
+
+
 async def test_ssl_cert_file_adds_a_ca(server, open_node, monkeypatch):
     monkeypatch.delenv("AWS_CA_BUNDLE", raising=False)
     monkeypatch.setenv("SSL_CERT_FILE", str(server.ca))

@@ -99,6 +99,14 @@ class Bucket:
             self._connection.remove(_get_index_path(entry.name.folder, entry.name.encoded_id))
 
     def probe(self) -> tuple[float, float]:
+        self._connection.has_failed_probe = False
+        try:
+            return self._write_probe()
+        except StoreFailure:
+            self._connection.has_failed_probe = True
+            raise
+
+    def _write_probe(self) -> tuple[float, float]:
         self._connection.write(_PROBE, b"\n")
         if (file := self._connection.stat(_PROBE)) is None:
             raise StoreFailure("a file that was written is not there")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 import posixpath
 import threading
 from collections.abc import Iterator, Mapping
@@ -22,6 +23,8 @@ from cronstable_logs.settings import S3_SCHEMES, Remote
 
 CONNECT_TIMEOUT: Final[Seconds] = 60.0
 CLOSE_TIMEOUT: Final[Seconds] = 0.4
+RECONNECT_INTERVAL: Final[Seconds] = 30.0
+"""The least time between two new clients while the probes fail."""
 _S3_CONFIG: Final = {
     "connect_timeout": 5,
     "read_timeout": 30,
@@ -57,9 +60,17 @@ class Connection:
         self._root = ""
         self._is_closed = False
         self._cas = ""
+        self._next_reconnect = -math.inf
+        self.has_failed_probe = False
 
     async def refresh(self) -> None:
-        """Connect, or connect again if a secret has changed."""
+        """Connect, or connect again if a secret has changed or a probe has failed.
+
+        A client looks only once for its own credentials, such as ``~/.aws/credentials`` or the machine's role.
+        """
+        now = self._host.clock.now().boot
+        if self.has_failed_probe and now >= self._next_reconnect:
+            self._secrets, self._next_reconnect = None, now + RECONNECT_INTERVAL
         try:
             secrets = {name: await source.reveal(self._host) for name, source in self._remote.secrets.items()}
             if secrets != self._secrets:
