@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
@@ -103,7 +104,10 @@ class Shell:
         return self._settings.timeout + _TERMINATION_TIME
 
     async def send(self, message: Message) -> str:
-        """Run the command. Raise ``NotDelivered`` unless it exits with 0 before its timeout."""
+        """Run the command. Raise ``NotDelivered`` unless it exits with 0 before its timeout.
+
+        A command may do more than send, so it runs again only if it asks for that with the exit code 75.
+        """
         from cronstable.api import NotDelivered, template_variables
 
         env = add_yacron_names(build_environment(template_variables(message)))
@@ -116,7 +120,7 @@ class Shell:
         if end.timed_out:
             raise NotDelivered(f"the command was terminated after {self._settings.timeout:g} s{detail}")
         if end.exit_code != 0:
-            raise NotDelivered(f"the command ended with {end.exit_code}{detail}")
+            raise NotDelivered(f"the command ended with {end.exit_code}{detail}", retry=end.exit_code == os.EX_TEMPFAIL)
         return "the command ended with 0"
 
 

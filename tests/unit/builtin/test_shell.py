@@ -107,6 +107,12 @@ def test_a_nonzero_exit_or_timeout_fails_without_retry(end: ProcessEnd, why: str
     assert not raised.value.retry
 
 
+def test_the_exit_code_75_asks_for_a_retry(make_report: MakeReport) -> None:
+    with pytest.raises(NotDelivered, match="ended with 75") as raised:
+        send(make_report(), ProcessEnd(75))
+    assert raised.value.retry
+
+
 def test_a_command_that_cannot_be_started_is_a_failure(make_report: MakeReport, fake_host: FakeHost) -> None:
     notifier = make(parse({"command": ["/no/such/program"]}), fake_host)
     send_it: Callable[[], Awaitable[None]] = lambda: notifier.send(make_report())  # noqa: E731
