@@ -22,6 +22,13 @@ _STEPS: Final = (
     (aiosmtplib.SMTPConnectError, "the connection", "check `smtpHost` and `smtpPort`"),
 )
 """By the type of a refusal: what the server has refused, and the usual remedy."""
+_WITHOUT_PASSWORD: Final = "send through a connector without a login, through a relay, or by `apprise` with o365://"
+_MICROSOFT_REFUSALS: Final = {
+    (550, "5.7.30"): "Microsoft 365 has turned off logins by password",
+    # Microsoft gives this code for a wrong password too. Its words tell which of the two applies.
+    (535, "5.7.139"): "unless the password is wrong, Microsoft 365 has turned off logins by password for this account",
+}
+"""By the code and the enhanced status code of a reply."""
 
 
 class SmtpSession(Struct, frozen=True):
@@ -42,6 +49,11 @@ class SmtpSession(Struct, frozen=True):
 
     def describe_refusal(self, subject: str, code: int, words: str, remedy: str) -> str:
         """Describe a reply that refuses ``subject``. ``remedy`` applies if the reply names no other cause."""
+        refusal = f"the server {'defers' if code < 500 else 'refuses'} {subject} ({code})"
+        enhanced_code = words.partition(" ")[0]
+        if self.login is not None and (cause := _MICROSOFT_REFUSALS.get((code, enhanced_code))):
+            # The remedy comes before Microsoft's long words, because `status` shows only the start of an error.
+            return f'{refusal}: {cause}; {_WITHOUT_PASSWORD}; the server says "{self.quote(words)}"'
         is_encrypted = self.tls or self.starttls
         if not is_encrypted and (code in (523, 538) or _ASKS_FOR_TLS.search(words)):
             remedy = "set `starttls: true`"
@@ -49,7 +61,6 @@ class SmtpSession(Struct, frozen=True):
             remedy = "set `username` and `password`"
         elif code < 500:
             remedy = ""
-        refusal = f"the server {'defers' if code < 500 else 'refuses'} {subject} ({code})"
         return "; ".join(filter(None, (f'{refusal}: "{self.quote(words)}"', remedy)))
 
     def quote(self, words: str) -> str:
