@@ -272,6 +272,8 @@ class _NodeFiles(dict):
             raise FileNotFoundError(key)
         return self[key]
 
+    read_copy, replace_copy = read, write
+
     def unlock(self):
         pass
 

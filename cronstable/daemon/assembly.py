@@ -79,6 +79,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.run_history.follow_reload,
             parts.pause_tracker.load,
             parts.mute_tracker.load,
+            parts.pause_copier.load,
             parts.gate.load,
             parts.scheduler.load,
             # The new jobs are in force now. The later calls may record rows, which the features observe.
@@ -155,6 +156,8 @@ def _list_service_loops(parts: Components) -> list[Step]:
         parts.run_history.run,
         parts.pause_tracker.run,
         parts.mute_tracker.run,
+        parts.pause_copier.run,
+        parts.node_copy.run,
         parts.stored_waits.run,
         parts.counter_store.run,
         parts.manifest_writer.run,
@@ -219,6 +222,7 @@ def _list_flush_steps(parts: Components, added: Phases) -> list[Step]:
         parts.scheduler.finish,
         parts.last_leader.finish,
         parts.counter_store.finish,
+        parts.pause_copier.finish,
         # The features may still write to the state store.
         *added.flush_steps,
         parts.state_client.finish,

@@ -109,6 +109,7 @@ class Daemon:
             await self._cluster.reconcile(config.cluster)
             await self._reloader.prime()
             await self._wait_for_state()
+            await self._parts.pause_copier.recall()
             self._ready = True
             self._parts.reboot_jobs.boot()
             election.start_soon(self._follow_cluster)
@@ -324,7 +325,10 @@ class Daemon:
         # A stopping node has left its waiting attempts and its pools to the next leader.
         has_left = self._loaded.stopping and self._loaded.config.cluster is not None
         waiting, pools = ({}, {}) if has_left else parts.admission_controller.describe()
-        added = self._features.fill_snapshot(SnapshotFields(next_fires=parts.scheduler.next_fires()))
+        fields = SnapshotFields(next_fires=parts.scheduler.next_fires())
+        if warning := parts.pause_copier.warning:
+            fields.warnings = {"pause-warning": warning}
+        added = self._features.fill_snapshot(fields)
         return HostSnapshot(
             version=__version__,
             node_name=self._loaded.node,

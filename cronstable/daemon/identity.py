@@ -91,6 +91,12 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
     return DaemonNames(on_machine, directory, [_make_name(place, key) for key in (*keys, *of_all)], jobs=jobs)
 
 
+def name_copy_owner(config: Config, hostname: str) -> str:
+    """Return a hash of the node's name and of the places of its stores. A new password does not change it."""
+    store = None if config.state is None else _select_keys(config.state.section)
+    return _make_name(config.name_node(hostname), store, _locate_election(config.cluster))
+
+
 def hash_variables(config: Config, environ: Mapping[str, str]) -> str:
     """Return a hash of the variables that tell two daemons with the same files apart. Secrets are left out."""
     of_settings = {name: environ.get(name, "") for name in config.job_variables}

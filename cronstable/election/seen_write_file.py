@@ -14,10 +14,9 @@ import msgspec
 from cronstable.election.rules.seen_write import SeenWrite
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import Threads
-from cronstable.system.node_files import NodeFiles
+from cronstable.system.node_files import LANE, NodeFiles
 from cronstable.system.wakeup import EventWakeup
 
-LANE: Final = "node-files"
 TIMEOUT: Final[Seconds] = 5.0
 UNLOCK_TIMEOUT: Final[Seconds] = 0.5
 MAX_FILES: Final = 32

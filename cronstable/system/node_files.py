@@ -6,9 +6,12 @@ import fcntl
 import hashlib
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol
 
+LANE: Final = "node-files"
+"""The lane of ``Threads`` for these files. Its calls never overlap."""
 SIZE: Final = 512
 """One sector, which a disk writes either whole or not at all."""
 TEMPORARY_TYPES: Final = ("overlay", "fuse.fuse-overlayfs", "tmpfs", "ramfs")
@@ -31,6 +34,12 @@ class NodeFiles(Protocol):
     def write(self, key: str, data: bytes) -> None:
         """Replace the content. Nothing is synced, so a power cut can bring back the content of some seconds ago."""
 
+    def read_copy(self, key: str) -> bytes:
+        """Return the last data of ``replace_copy``. Raise ``FileNotFoundError`` if there is none."""
+
+    def replace_copy(self, key: str, data: bytes) -> None:
+        """Replace a file of any size in one step, without a lock. After a failure, the outdated file is gone too."""
+
     def unlock(self) -> None:
         """Let other daemons use the file that was written last."""
 
@@ -52,13 +61,37 @@ class StateDirectoryFiles:
             return file.read(SIZE).rstrip()
 
     def write(self, key: str, data: bytes) -> None:
-        if not self._directory.is_absolute():
-            raise OSError(f"{self._directory} is not an absolute path")
-        self._directory.mkdir(0o700, parents=True, exist_ok=True)
+        self._make_directory()
         self.unlock()  # The file is opened again, because someone may have deleted it.
         self._locked = open(self._locate(key), "wb", buffering=0, opener=open_in_place)  # noqa: SIM115 - the lock
         _lock(self._locked, fcntl.LOCK_EX)
         self._locked.write(data.ljust(SIZE))
+
+    def read_copy(self, key: str) -> bytes:
+        with open(self._locate(key, "copy"), "rb", opener=open_in_place) as file:
+            return file.read()
+
+    def replace_copy(self, key: str, data: bytes) -> None:
+        self._make_directory()
+        path = self._locate(key, "copy")
+        draft = path.with_suffix(".new")
+        try:
+            draft.unlink(missing_ok=True)  # A crash may have left it.
+            with open(draft, "xb", opener=open_in_place) as file:
+                file.write(data)
+                file.flush()
+                os.fsync(file.fileno())
+            draft.replace(path)
+        except OSError:
+            for each in (path, draft):
+                with suppress(OSError):
+                    each.unlink()
+            raise
+
+    def _make_directory(self) -> None:
+        if not self._directory.is_absolute():
+            raise OSError(f"{self._directory} is not an absolute path")
+        self._directory.mkdir(0o700, parents=True, exist_ok=True)
 
     def unlock(self) -> None:
         if (file := self._locked) is not None:
@@ -71,8 +104,9 @@ class StateDirectoryFiles:
         mounts = os.fsdecode(Path("/proc/self/mountinfo").read_bytes())
         return str(self._directory) if is_temporary(Path(os.path.realpath(self._directory)), mounts) else None
 
-    def _locate(self, key: str) -> Path:
-        return self._directory / f".node-{hashlib.sha256(ascii((self._config_path, key)).encode()).hexdigest()[:16]}"
+    def _locate(self, key: str, prefix: str = "node") -> Path:
+        digest = hashlib.sha256(ascii((self._config_path, key)).encode()).hexdigest()[:16]
+        return self._directory / f".{prefix}-{digest}"
 
 
 def find_state_directory(environ: Mapping[str, str]) -> Path:

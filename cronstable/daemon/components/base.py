@@ -9,6 +9,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.host import DaemonHost
+from cronstable.daemon.identity import name_copy_owner
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.claims.client import ClaimLogClient
@@ -16,6 +17,7 @@ from cronstable.engine.claims.logged_stamp import find_logged_stamp
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
+from cronstable.engine.gate.pause_copier import PauseCopier
 from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.gate.rules.pause_streams import MUTES, PAUSES, PauseStreams
 from cronstable.engine.journal.active import ActiveRuns
@@ -38,6 +40,7 @@ from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.locks import StoreLeases
+from cronstable.engine.state.node_copy import NodeCopy
 from cronstable.engine.state.node_records import CounterStore, ManifestWriter
 from cronstable.engine.state.output_archive import Archive
 from cronstable.engine.state.row_reader import RowReader
@@ -132,11 +135,31 @@ def _make_tracker(parts: Components, streams: PauseStreams) -> PauseTracker:
     )
 
 
+def _build_pauses(parts: Components, deps: Dependencies) -> None:
+    """Build the pauses, the mutes, and the copy from which a daemon knows them without its store."""
+    parts.pause_tracker = _make_tracker(parts, PAUSES)
+    parts.mute_tracker = _make_tracker(parts, MUTES)
+    parts.node_copy = NodeCopy(
+        loaded=parts.loaded_config,
+        name_owner=lambda: name_copy_owner(parts.loaded_config.config, deps.hostname),
+        files=deps.seams.node_files,
+        threads=deps.seams.threads,
+        log=parts.log,
+    )
+    parts.pause_copier = PauseCopier(
+        copy=parts.node_copy,
+        pauses=parts.pause_tracker,
+        mutes=parts.mute_tracker,
+        cluster=parts.cluster_manager,
+        clock=parts.clock,
+        log=parts.log,
+    )
+
+
 def build_history(parts: Components, deps: Dependencies) -> None:
     """Build what keeps the records of jobs and runs in the state store."""
     _build_run_history(parts)
-    parts.pause_tracker = _make_tracker(parts, PAUSES)
-    parts.mute_tracker = _make_tracker(parts, MUTES)
+    _build_pauses(parts, deps)
     parts.archive = Archive(state=parts.state_client, output=parts.recent_output)
     parts.daemon_id = DaemonId(parts.ids.token(6), deps.hostname, (deps.pid, deps.table.identify(deps.pid) or ""))
     parts.run_lists = RunLists(
@@ -178,6 +201,7 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
         state=parts.state_client,
         versions=parts.job_versions,
         active=parts.active_runs,
+        copy=parts.node_copy,
         fs=deps.seams.fs,
         threads=deps.seams.threads,
         clock=parts.clock,

@@ -24,6 +24,7 @@ from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.pause_copier import PauseCopier
 from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
@@ -98,6 +99,7 @@ from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
+from cronstable.engine.state.node_copy import NodeCopy
 from cronstable.engine.state.node_records import CounterStore, ManifestWriter
 from cronstable.engine.state.output_archive import Archive
 from cronstable.engine.state.row_reader import RowReader
@@ -149,6 +151,8 @@ class Components:
     run_history: RunHistory
     pause_tracker: PauseTracker
     mute_tracker: PauseTracker
+    node_copy: NodeCopy
+    pause_copier: PauseCopier
     archive: Archive
     daemon_id: DaemonId
     run_lists: RunLists

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.gate.pause_owners import PauseOwners
 from cronstable.engine.gate.rules import pause_set as pause_rules
+from cronstable.engine.gate.rules.pause_copy import PauseCopy, list_streams, make_copy
 from cronstable.engine.gate.rules.pause_set import PauseSet
 from cronstable.engine.gate.rules.pause_streams import PauseStreams
 from cronstable.engine.gate.rules.pauses import (
@@ -62,6 +63,7 @@ class _JobPauses(Struct, frozen=True):
 
     intervals: tuple[PauseInterval, ...]
     layers: PauseLayers
+    changes: Sequence[PauseChange]
 
 
 def make_pause(job: str, layers: PauseLayers, now: float) -> Pause | None:
@@ -98,10 +100,13 @@ class PauseTracker:
         self._clock = clock
         self._intervals: dict[str, tuple[PauseInterval, ...]] = {}
         self._layers: dict[str, PauseLayers] = {}  # only of the jobs in `active`
+        self._changes: dict[str, Sequence[PauseChange]] = {}  # all changes that apply to each job
         self._stored: dict[str, tuple[PauseChange, ...]] = {}  # the changes in each job's stream
+        self._copied: dict[str, tuple[PauseChange, ...]] = {}  # each job's changes in the node's copy
+        self._copied_patterns: dict[str, PauseChange] = {}  # by id
         self._written: dict[str, Mapping[str, Json]] = {}
         self._groups: dict[str, PauseChange] = {}  # the changes in the stream of the groups, by id
-        self._shared: dict[str, PauseChange] = {}  # those and the changes in the pause set
+        self._shared: dict[str, PauseChange] = {}  # those, the changes in the pause set, and the copied patterns
         self._matches: dict[str, list[str]] = {}  # the jobs of each pattern
         self._matched_jobs = loaded.jobs
         self._owners = PauseOwners(loaded.names)
@@ -117,12 +122,17 @@ class PauseTracker:
         """The latest pause of each job that has not been resumed. It may have expired."""
         self._watchers: list[Callable[[], None]] = []
         """The functions to call when ``active`` has changed."""
+        self._change_watchers: list[Callable[[], None]] = []
         loaded.names.watch(self._note_renames)
         versions.watch(self.load)
 
     def watch(self, on_change: Callable[[], None]) -> None:
         """Have ``on_change`` called whenever the active pauses change."""
         self._watchers.append(on_change)
+
+    def watch_changes(self, on_change: Callable[[], None]) -> None:
+        """Have ``on_change`` called whenever a job may have other changes, even if its pause is the same."""
+        self._change_watchers.append(on_change)
 
     @property
     def in_force(self) -> Mapping[str, Pause]:
@@ -260,7 +270,7 @@ class PauseTracker:
     def _update(self, jobs: Iterable[str]) -> None:
         """Recompute the pauses of ``jobs``, and of the jobs whose shared changes are different."""
         before = self._shared
-        self._shared = self._groups | {change.id: change for change in self.pause_set.changes}
+        self._shared = self._copied_patterns | self._groups | {change.id: change for change in self.pause_set.changes}
         self._highest = max([self._highest, self.pause_set.floor, *(change.order for change in self._shared.values())])
         changed = [(self._shared.get(key) or before[key]) for key in before.keys() ^ self._shared.keys()]
         patterns = {pattern for change in changed for pattern in change.patterns}
@@ -282,7 +292,8 @@ class PauseTracker:
             # `match` finds only loaded jobs, but a pattern may also end the pause of a removed job.
             outdated.update(self.active.keys() - self._loaded.jobs.keys())
             outdated.update(self._loaded.names.renamed)  # It may also match a former name.
-        stored = self._owners.group_stored(self._stored)
+        with_copied = {name: (*changes, *self._stored.get(name, ())) for name, changes in self._copied.items()}
+        stored = self._owners.group_stored(self._stored | with_copied)
         if self._are_renames_new or self._lines_version != self._loaded.names.lines.version:
             self._are_renames_new = False
             self._lines_version = self._loaded.names.lines.version
@@ -290,6 +301,29 @@ class PauseTracker:
         if outdated:
             self._replay(outdated, by_name, by_pattern, stored)
             self._share_new_names()
+        if outdated or changed:
+            for on_change in self._change_watchers:
+                on_change()
+
+    # -- the node's copy ----------------------------------------------------------------------------------------------
+
+    def make_copy(self) -> PauseCopy:
+        """Return what a daemon needs to know these pauses without the store."""
+        now = self._clock.now().wall
+        shared = self.list_shared()
+        has_pattern_in_force = any(change.patterns and change.is_in_force(now) for change in shared)
+        if not (self.in_force or has_pattern_in_force):
+            return PauseCopy()
+        return make_copy(self._changes, shared, self._loaded.jobs, self._loaded.names.lines.keys)
+
+    def use_copy(self, copy: PauseCopy) -> None:
+        """Apply ``copy`` in place of any earlier one. Its changes reach neither the pause set nor the store."""
+        if copy == PauseCopy() and not (self._copied or self._copied_patterns):
+            return
+        self._copied = list_streams(copy, self._loaded.jobs)
+        self._copied_patterns = {change.id: change for change in copy.patterns}
+        self._highest = max([self._highest, *(change.order for change in copy.changes)])
+        self._update([*self._changes, *self._owners.group_stored(self._copied)])
 
     # -- jobs whose names have changed --------------------------------------------------------------------------------
 
@@ -366,6 +400,9 @@ class PauseTracker:
         """Keep a job's pauses, and return the one in force."""
         self._intervals.pop(job, None)
         self._layers.pop(job, None)
+        self._changes.pop(job, None)
+        if found.changes:
+            self._changes[job] = found.changes
         if found.intervals:
             self._intervals[job] = found.intervals
         pause = make_pause(job, found.layers, self._clock.now().wall)
@@ -380,7 +417,7 @@ class PauseTracker:
         retention = MIN_RETENTION if policy is None else max(MIN_RETENTION, policy.gc_grace or 0)
         changes = sort_changes([*shared.values(), *(change for change in stored if change.id not in shared)])
         valid = apply_protection(changes)
-        return _JobPauses(drop_ended(add_up(valid.changes, now), now - retention), valid.layers)
+        return _JobPauses(drop_ended(add_up(valid.changes, now), now - retention), valid.layers, changes)
 
     # -- the past and the state store ---------------------------------------------------------------------------------
 

@@ -1,14 +1,18 @@
-"""Stores a marker for each @reboot run, so that the job runs once per boot of the machine or container."""
+"""Stores a marker for each @reboot run, so that the job runs once per boot of the machine or container.
+
+The node's copy also lists this boot's runs. It counts even if the store answers, which lacks the runs of an outage.
+"""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from attrs import define
+from msgspec import structs
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.active import ActiveRuns
@@ -16,6 +20,8 @@ from cronstable.engine.schedule.rules.reboot import (
     BOOT_ID_PATH,
     INIT_STAT_PATH,
     Boot,
+    CopiedStart,
+    CopiedStarts,
     Marker,
     RebootDecision,
     decide_start,
@@ -24,7 +30,9 @@ from cronstable.engine.schedule.rules.reboot import (
 )
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
+from cronstable.engine.state.node_copy import NodeCopy
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
+from cronstable.engine.state.rules.versions import find_renames, identify_work
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import hash_job
@@ -34,6 +42,7 @@ from cronstable.plugin.contract.system import FileSystem, Threads
 SHARED_MARKERS_KEPT: Final = 4 * RECORDS_KEPT[WriteKind.REBOOT_MARKER]
 """The number of markers kept per job in a shared store, where all hosts write to one stream."""
 READ_TIMEOUT: Final[Seconds] = 5.0
+COPY_PART: Final = "reboot"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -44,6 +53,7 @@ class BootMarkers:
     _state: StateClient
     _versions: JobVersions
     _active: ActiveRuns
+    _copy: NodeCopy
     _fs: FileSystem
     _threads: Threads
     _clock: Clock
@@ -94,8 +104,11 @@ class BootMarkers:
     async def decide(self, job: Job) -> RebootDecision:
         """Decide from the stored markers whether an @reboot job runs on this host."""
         boot = await self._identify_boot()
+        markers = await self._read_markers(job)
+        if not self.has_survivor(job.name) and await self.is_in_copy(job):
+            return RebootDecision.RAN
         return decide_start(
-            await self._read_markers(job),
+            markers,
             host=self._loaded.node,
             boot=boot,
             now=self._clock.now(),
@@ -140,3 +153,41 @@ class BootMarkers:
     @property
     def _keep(self) -> int:
         return SHARED_MARKERS_KEPT if self._state.shared else RECORDS_KEPT[WriteKind.REBOOT_MARKER]
+
+    # -- the node's copy ----------------------------------------------------------------------------------------------
+
+    async def add_to_copy(self, job: Job, *, job_set: str = "") -> None:
+        """Note that the job has run in this boot. Give the ``job_set`` if it runs once for each."""
+        if (boot := await self._identify_boot()) is None:
+            return
+        line_key = self._loaded.names.lines.keys.get(job.name, "")
+        start = CopiedStart(job.name, "" if line_key else identify_work(job), line_key, job_set, self._clock.now().wall)
+        current = ("", self._loaded.config.job_set_id)
+        starts = [each for each in self._list_copied(boot) if each.job_set in current]
+        if not any(structs.replace(each, at=start.at) == start for each in starts):
+            self._copy.put(COPY_PART, CopiedStarts(boot, (*starts, start)))
+
+    async def is_in_copy(self, job: Job, *, job_set: str = "") -> bool:
+        """Return True if ``add_to_copy`` has noted the job in this boot, maybe under another name."""
+        starts = [each for each in self._list_copied(await self._identify_boot()) if each.job_set == job_set]
+        renames = self._guess_renames(starts)
+        return any(job.name in (renames.get(each.job), self._find_owner(each)) for each in starts)
+
+    def _list_copied(self, boot: Boot | None) -> Sequence[CopiedStart]:
+        copied = self._copy.get(COPY_PART, CopiedStarts)
+        return copied.starts if copied is not None and copied.boot == boot else ()
+
+    def _find_owner(self, start: CopiedStart) -> str | None:
+        if start.line_key:
+            return self._loaded.names.lines.find_job(start.job, start.line_key)
+        return self._loaded.names.find_user(start.job, start.at)
+
+    def _guess_renames(self, starts: Sequence[CopiedStart]) -> Mapping[str, str]:
+        """Return the new names of the copied jobs, while the store cannot tell them."""
+        if self._versions.is_read:
+            return {}
+        jobs = self._loaded.jobs
+        known = {each.job: each.work for each in starts}
+        gone = {name: work for name, work in known.items() if name not in jobs}
+        added = (job for job in jobs.values() if job.schedule.reboot and job.name not in known)
+        return find_renames(gone, {job.name: identify_work(job) for job in added})

@@ -39,7 +39,8 @@ class RebootJobs:
     from the configuration. The marker is written before the run starts, so the next leader never repeats it.
 
     A PreferLeader job without quorum is the exception. It starts first, because it must not wait for a store. Its mark
-    is retried until the election accepts it, so that a node that joins later does not repeat the run.
+    is retried until the election accepts it, so that a node that joins later does not repeat the run. If the
+    lease store is down at a restart, the node's copy tells whether the job has run.
     """
 
     _loaded: LoadedConfig
@@ -130,6 +131,8 @@ class RebootJobs:
         if name in self._local:
             self._local.remove(name)
             self._apply(job, start)
+            if markers.is_used_for(job) and start is not RebootDecision.UNKNOWN:
+                await markers.add_to_copy(job)
 
     def _apply(self, job: Job, start: RebootDecision) -> None:
         match start:
@@ -177,19 +180,35 @@ class RebootJobs:
         if ran:
             self._recorder.record(job, None, Decision(Verdict.SKIP, Reason.REBOOT_ALREADY_RAN))
             self._log.info("job %s: @reboot already ran in this cluster", name)
+            await self._add_to_copy(job)
             return True
         if not self._gate.may_start(job):
             return False
         view = self._cluster.view()
         if job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and (view is None or not view.quorate):
-            self._start(job)
-            if name in self.ran:
-                self._unmarked[name] = self._loaded.config.job_set_id
+            await self._start_without_quorum(job)
             return True
         if ledger is not None and (ran is None or not await self._mark(ledger, name)):
             return False
         self._start(job)
+        await self._add_to_copy(job)
         return True
+
+    async def _start_without_quorum(self, job: Job) -> None:
+        job_set = self._loaded.config.job_set_id
+        if await self._markers.is_in_copy(job, job_set=job_set):
+            self._skip(job, Reason.REBOOT_ALREADY_RAN, "already ran in this cluster")
+        else:
+            self._start(job)
+            if job.name not in self.ran:
+                return
+            await self._add_to_copy(job)
+        self._unmarked[job.name] = job_set  # The previous daemon may also have started the job without a mark.
+
+    async def _add_to_copy(self, job: Job) -> None:
+        """Only a PreferLeader job needs the copy. With gossip, it is to run again after all nodes were down."""
+        if job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and self._cluster.claims is not None:
+            await self._markers.add_to_copy(job, job_set=self._loaded.config.job_set_id)
 
     @staticmethod
     def _no_longer_deferrable(job: Job) -> bool:

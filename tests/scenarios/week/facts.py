@@ -165,7 +165,7 @@ async def unrepaired(job):
 
 @fact("the metric of the last success", schedule=at(0))
 async def measured(job):
-    await job.wait_until(AFTER)
+    await job.wait_for_store()
     series = f'cronstable_job_last_success_timestamp_seconds{{job_name="{job.name}"}} '
     lines = (await fetch(job.node, "/metrics")).splitlines()
     values = [round(float(line.removeprefix(series))) for line in lines if line.startswith(series)]
@@ -245,7 +245,7 @@ async def held(job):
 @fact("a failure that a rerun settles", schedule=at(0), skipExitCodes=[99], alert=REPORT)
 async def settled(job):
     job.plan(FAILS, {"exit_code": 99})
-    await job.wait_until(AFTER)
+    await job.wait_for_store()
     assert isinstance(await job.node.do(RerunOccurrence(job.name, DUE, force=True)), Done)
     await job.wait_until(AFTER + 90)
     return classify(job.messages, kept=["failing", "recovered"], lost=["failing"])
@@ -254,10 +254,10 @@ async def settled(job):
 @fact("an idempotency key", schedule="@manual")
 async def delivered_twice(job):
     for second in (0, AFTER):
-        await job.wait_until(second)
+        await (job.wait_for_store() if second else job.wait_until(0))
         assert isinstance(await job.node.do(StartRun(job.name, idempotency_key="invoice-7")), Done)
-    await job.wait_until(AFTER + 10)
-    return classify(job.starts, kept=[0], lost=[0, AFTER])
+    await anyio.sleep(10)
+    return classify(len(job.starts), kept=1, lost=2)
 
 
 @fact("that @reboot has run", schedule="@reboot")
@@ -310,6 +310,7 @@ class MachineWithoutItsStore(OneMachine):
 
     async def start(self, name="a", **keys):
         node = await super().start(name, wait=0)
+        node.state_down = self.clock.now().wall >= DUE
         self.tasks.start_soon(self._take_store_away, node)
         return node
 

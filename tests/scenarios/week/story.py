@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from cronstable.api import template_variables
 from cronstable.cli.crontab_import.duplicates import Duplicate
-from cronstable.testing.clock import run_virtual
+from cronstable.testing.clock import run_virtual, until
 from cronstable_builtin.cron_lines import watch
 from tests.daemons import DUE
 from tests.scenarios.paging_site import add_pager
@@ -39,6 +39,17 @@ class Fact:
 
 class Pair(Guide):
     machines = "ab"
+
+
+class MachineOnDatabase(Guide):
+    """One daemon without an election, so that its jobs also run while the database is down."""
+
+    machines = "a"
+    _find_leader = OneMachine._find_leader
+
+    def __init__(self, **keys):
+        super().__init__(**keys)
+        self.election = None
 
 
 def at(*seconds):
@@ -87,6 +98,11 @@ class Subject:
     @property
     def pages(self):
         return [action for name, action in self.site.pages if name in self.names]
+
+    async def wait_for_store(self):
+        """Wait until ``AFTER``, and then for the end of an outage."""
+        await self.wait_until(AFTER)
+        await until(lambda: not self.node.snapshot().state.error, within=30, every=5, what="the store")
 
     def plan(self, *runs, job=None):
         """Give the next runs of this job, or of another, their ``lasts`` and ``exit_code``. Others succeed at once."""
@@ -139,6 +155,20 @@ class Story:
     async def restart(self):
         (node,) = self.site.running_nodes
         await self.site.restart(node)
+
+    async def restart_in_outage(self):
+        """Restart while the state store is down. It is back only after the jobs of ``AFTER`` were due."""
+        (old,) = self.site.running_nodes
+        await old.stop()
+        node = await self.site.start(old.name, wait=0)
+        if not node.state_down:  # A set-up may have a longer outage of its own.
+            node.state_down = True
+            self.site.tasks.start_soon(self._end_outage, node)
+
+    async def _end_outage(self, node):
+        await self.site.wait_until(AFTER + 2)
+        assert node.snapshot().state.info is None, "the store has answered"
+        node.state_down = False
 
     async def change_leader(self):
         """Stop the leader in order. It finishes its runs while the other node leads."""
@@ -200,7 +230,8 @@ class Story:
 
 def observe(fact, event, facts):
     """Return what becomes of a fact at an event. The story is played once for all ``facts`` of the same set-up."""
-    setup = fact.setup or (Pair if event is Story.change_leader else OneMachine)
+    of_event = {Story.change_leader: Pair, Story.restart_in_outage: MachineOnDatabase}
+    setup = fact.setup or of_event.get(event, OneMachine)
     results = _play(setup, event, tuple(each for each in facts if each.setup is fact.setup))
     result = results if isinstance(results, Exception) else results[fact]
     if isinstance(result, Exception):

@@ -13,6 +13,7 @@ from tests.setups import OneMachine
 
 EVENTS = {
     "restart": Story.restart,  # of one daemon
+    "outage": Story.restart_in_outage,  # a restart while the store is down; the job next runs before it is back
     "leader": Story.change_leader,
     "texts": Story.edit_texts,  # the description, the tags and the alert's address
     "timeouts": Story.edit_timeouts,  # executionTimeout, and killTimeout in defaults
@@ -21,34 +22,34 @@ EVENTS = {
 }
 
 TABLE = """
-                               | restart  leader  texts  timeouts  rename  left-out
-sla.maxTimeSinceSuccessSeconds | kept     kept    kept   kept      kept    kept
-sla.lateAfterSeconds           | kept     kept    kept   kept      kept    kept
-sla.maxRuntimeSeconds          | kept     kept    kept   kept      kept    kept
-sla.minRuntimeSeconds          | kept     kept    kept   kept      kept    kept
-that onLate was sent           | kept     kept    kept   kept      kept    kept
-the page of onLate             | kept     kept    kept   kept      kept    kept
-alert.afterFailures            | kept     kept    kept   kept      kept    kept
-an alert's recovery            | kept     kept    kept   kept      kept    kept
-alert.repeatAfter              | kept     kept    kept   kept      kept    kept
-a mute                         | kept     kept    kept   kept      kept    kept
-an alert that a mute holds     | kept     kept    kept   kept      kept    kept
-a hook that a mute holds       | kept     kept    kept   kept      kept    kept
-monitor.untilRepaired          | kept     kept    kept   kept      kept    kept
-the metric of the last success | kept     lost    kept   kept      lost    kept
-that a cron line was told      | kept     -       kept   kept      told    kept
-a waiting retry                | kept     kept    kept   kept      told    kept
-a waiting child                | kept     kept    kept   kept      kept    kept
-a pool's maxWaitSeconds        | -        kept    kept   kept      lost    -
-a pause                        | kept     kept    kept   kept      kept    kept
-a hold                         | kept     kept    kept   kept      kept    kept
-a failure that a rerun settles | kept     kept    kept   kept      kept    kept
-an idempotency key             | kept     kept    kept   kept      lost    kept
-that @reboot has run           | kept     kept    kept   kept      kept    kept
-every                          | kept     kept    kept   kept      kept    kept
-the time of H                  | kept     kept    kept   kept      lost    kept
-a drain                        | lost     -       kept   kept      -       -
-notify.minDuration             | lost     -       kept   kept      -       -
+                               | restart  outage  leader  texts  timeouts  rename  left-out
+sla.maxTimeSinceSuccessSeconds | kept     kept    kept    kept   kept      kept    kept
+sla.lateAfterSeconds           | kept     kept    kept    kept   kept      kept    kept
+sla.maxRuntimeSeconds          | kept     kept    kept    kept   kept      kept    kept
+sla.minRuntimeSeconds          | kept     kept    kept    kept   kept      kept    kept
+that onLate was sent           | kept     kept    kept    kept   kept      kept    kept
+the page of onLate             | kept     kept    kept    kept   kept      kept    kept
+alert.afterFailures            | kept     lost    kept    kept   kept      kept    kept
+an alert's recovery            | kept     lost    kept    kept   kept      kept    kept
+alert.repeatAfter              | kept     kept    kept    kept   kept      kept    kept
+a mute                         | kept     kept    kept    kept   kept      kept    kept
+an alert that a mute holds     | kept     kept    kept    kept   kept      kept    kept
+a hook that a mute holds       | kept     kept    kept    kept   kept      kept    kept
+monitor.untilRepaired          | kept     lost    kept    kept   kept      kept    kept
+the metric of the last success | kept     kept    lost    kept   kept      lost    kept
+that a cron line was told      | kept     kept    -       kept   kept      told    kept
+a waiting retry                | kept     kept    kept    kept   kept      told    kept
+a waiting child                | kept     kept    kept    kept   kept      kept    kept
+a pool's maxWaitSeconds        | -        -       kept    kept   kept      lost    -
+a pause                        | kept     kept    kept    kept   kept      kept    kept
+a hold                         | kept     kept    kept    kept   kept      kept    kept
+a failure that a rerun settles | kept     kept    kept    kept   kept      kept    kept
+an idempotency key             | kept     kept    kept    kept   kept      lost    kept
+that @reboot has run           | kept     kept    kept    kept   kept      kept    kept
+every                          | kept     kept    kept    kept   kept      kept    kept
+the time of H                  | kept     kept    kept    kept   kept      lost    kept
+a drain                        | lost     lost    -       kept   kept      -       -
+notify.minDuration             | lost     lost    -       kept   kept      -       -
 """
 
 

@@ -52,3 +52,20 @@ MOUNTS = r"""1 0 0:1 / / rw shared:1 - overlay overlay rw
 )
 def test_only_a_volume_outlasts_a_container(directory, expected):
     assert is_temporary(Path(directory), MOUNTS) is expected
+
+
+def test_a_copy_is_private_and_whole_or_gone(tmp_path, monkeypatch):
+    def refuse(_):
+        raise OSError("No space left on device")
+
+    files = StateDirectoryFiles({"STATE_DIRECTORY": str(tmp_path / "new")}, "/etc/one")
+    for data in (b"long" * 1000, b"short"):
+        files.replace_copy("key", data)
+        assert files.read_copy("key") == data
+        (path,) = (tmp_path / "new").iterdir()
+        assert path.stat().st_mode & 0o777 == 0o600
+        path.with_suffix(".new").write_text("left by a crash")
+    monkeypatch.setattr("os.fsync", refuse)
+    with pytest.raises(OSError, match="No space"):
+        files.replace_copy("key", b"newer")
+    assert list((tmp_path / "new").iterdir()) == []

@@ -82,6 +82,26 @@ class Marker(Struct, frozen=True):
         return found | {"survived": True} if self.survived else found
 
 
+class CopiedStart(Struct, frozen=True):
+    """A job that had run by the wall time ``at``. The line of a crontab has a ``line_key`` in place of ``work``.
+
+    ``job_set`` is empty if the job runs once for each boot, and not once for each job set.
+    """
+
+    job: str
+    work: str
+    line_key: str
+    job_set: str
+    at: float
+
+
+class CopiedStarts(Struct, frozen=True):
+    """The @reboot jobs in a node's copy. They count only during the same ``boot``."""
+
+    boot: Boot
+    starts: tuple[CopiedStart, ...]
+
+
 class RebootDecision(Enum):
     """A starting daemon's decision about an @reboot job."""
 

@@ -32,7 +32,7 @@ MAX_FORMER_VERSIONS: Final = 20
 MAX_JOBS: Final = 10_000
 MAX_BYTES: Final = 900 * 1024
 WORK_KEYS: Final = ("command", "workingDirectory", "user", "onNodes", "environment", "env_file", "params")
-"""The keys that ``_identify_work`` covers, besides the section of a runner. Of ``params``, only the defaults count."""
+"""The keys that ``identify_work`` covers, besides the section of a runner. Of ``params``, only the defaults count."""
 _FIELDS_OF_2_10: Final = 13
 _NO_SCHEDULE: Final = Schedule.parse("@manual", job_name="", zone=UTC)
 
@@ -138,7 +138,7 @@ def _describe_job(
     return JobVersion(
         job.name,
         schedule=identify_schedule(job),
-        work="" if line_key else _identify_work(job),
+        work="" if line_key else identify_work(job),
         needs_each=job.name in counted,
         parents=tuple(dict.fromkeys(name for scope in rules.scopes.get(job.name, ()) for name in scope.required)),
         nodes=job.options.on_nodes if is_every_node(job) else None,
@@ -150,7 +150,7 @@ def _describe_job(
     )
 
 
-def _identify_work(job: Job) -> str:
+def identify_work(job: Job) -> str:
     """Return a hash of what the job does. It is far too short to reveal a secret among the values."""
     options = job.options
     place = options.working_directory, options.user, options.on_nodes
