@@ -7,6 +7,7 @@ import pytest
 
 from cronstable.api import Actor, Done, MuteJobs, Pause, PauseJobs, Refused, Resume, ResumeJobs
 from tests.daemons import DUE, REPORT, Fleet, virtual
+from tests.scenarios.crontabs import Crontabs
 from tests.setups import Containers, Etcd, GossipCluster, Guide, OneMachine, Split
 from tests.terminal import type_in
 
@@ -178,6 +179,19 @@ async def test_a_job_with_the_same_command_gets_neither_the_pause_nor_the_reboot
         await do(node, Pause("import", HOUR))
         site.jobs = [*site.jobs[1:], worker("second", command="worker")]
         assert list_started(await restart_in_outage(site, node)) == ["second", "twin"]
+
+
+@virtual
+async def test_the_lines_of_a_crontab_may_move_during_the_outage():
+    lines = ["* * * * * echo paused", "@reboot echo worker"]
+    async with Crontabs(lines, state="local").running() as site:
+        node = await site.start(wait=1)
+        assert isinstance(await node.do(Pause("crontab:1", HOUR)), Done)
+        await node.stop()
+        site.lines = ["* * * * * echo added", "@reboot echo second", *lines]
+        (await site.start(wait=0)).state_down = True
+        await site.wait_until(30)
+        assert sorted(site.ran) == ["added", "second", "worker"]
 
 
 @pytest.mark.parametrize("policy", ["EveryNode", "PreferLeader"])
