@@ -43,6 +43,10 @@ SMTP_TIMEOUT: Final[Seconds] = 30.0
 SEND_TIMEOUT: Final[Seconds] = 90.0
 SENDMAIL: Final = "/usr/sbin/sendmail"
 _NOT_FOUND: Final = 127  # the exit code of a shell that cannot find a program
+_OUTAGE_CODES: Final = frozenset({os.EX_TEMPFAIL, os.EX_NOHOST, os.EX_OSERR, os.EX_IOERR, os.EX_PROTOCOL})
+"""The exit codes of a sendmail without a queue, such as msmtp, whose relay is down, is not found, or hangs up."""
+_QUOTED_DEFERRAL: Final = re.compile(rb": 4\d\d[ -]")
+"""An SMTP code of the class 4xx in sendmail's output."""
 _MAX_SUBJECT_LENGTH: Final = 200
 _PART_LENGTH: Final = 30_000
 """So many characters always fit into one environment variable, which Linux limits to 128 KiB."""
@@ -375,12 +379,12 @@ class Mail:
         except OSError as error:
             raise NotDelivered(str(error)) from None
         if end.timed_out:
-            raise NotDelivered(f"{program} has not taken the mail within {SMTP_TIMEOUT:g} s")
+            raise NotDelivered(f"{program} has not taken the mail within {SMTP_TIMEOUT:g} s", retry=True)
         if end.exit_code == _NOT_FOUND:
             raise NotDelivered(f"{program} is not installed; install a mail system, or set `smtpHost`")
         if end.exit_code != 0:
             detail = f"\n{end.output.decode('utf-8', 'replace')}" if end.output else ""
-            raise NotDelivered(f"{program} ended with {end.exit_code}{detail}")
+            raise NotDelivered(f"{program} ended with {end.exit_code}{detail}", retry=_is_temporary(end))
         return f"{program} took the mail for {', '.join(self._recipients)}"
 
     async def _run_sendmail(self, argv: list[str], env: Mapping[str, str], owner: JobOptions | None) -> ProcessEnd:
@@ -456,6 +460,14 @@ class Mail:
         reason = "; ".join([*self._refusals, *texts.values(), *["the other recipients got the mail"] * is_partial])
         is_deferred = bool(rest._recipients)
         return NotDelivered(reason, retry=is_deferred, partial=is_partial, rest=rest if is_deferred else None)
+
+
+def _is_temporary(end: ProcessEnd) -> bool:
+    """Return True if a sendmail that has failed may take the mail later."""
+    if end.exit_code == os.EX_UNAVAILABLE:
+        # msmtp has this code both for a deferral and for a refusal, so the relay's code decides.
+        return _QUOTED_DEFERRAL.search(end.output) is not None
+    return end.exit_code in _OUTAGE_CODES
 
 
 def _strip_terminal_codes(value: Json) -> Json:

@@ -20,6 +20,10 @@ if TYPE_CHECKING:
 READ_TIMEOUT: Seconds = 10.0
 
 
+class UnreadableSecret(InvalidSettings):
+    """A secret's file cannot be read now. Its share may be down, or the file may be in the middle of a rotation."""
+
+
 class _Empty(InvalidSettings):
     """A secret is empty."""
 
@@ -57,7 +61,7 @@ class SecretSource:
             return await host.threads.run(self._read, timeout=READ_TIMEOUT, lane=lane)
         except TimeoutError:
             problem = Problem(("fromFile",), f"reading {self.from_file} took longer than {READ_TIMEOUT:g} s")
-            raise InvalidSettings([problem]) from None
+            raise UnreadableSecret([problem]) from None
 
     async def reveal_optional(self, host: Host) -> str | None:
         """Return the secret as ``reveal`` does, or None if it is empty. Use it where empty means "off"."""
@@ -73,7 +77,7 @@ class SecretSource:
         try:
             text = read_secret_file(self.from_file)
         except OSError as error:
-            raise InvalidSettings([Problem(("fromFile",), f"the secret cannot be read: {error.strerror}")]) from None
+            raise UnreadableSecret([Problem(("fromFile",), f"the secret cannot be read: {error.strerror}")]) from None
         return self._require_nonempty(text, "fromFile")
 
     def _require_nonempty(self, text: str, key: str) -> str:

@@ -52,7 +52,7 @@ from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided
 from cronstable.system.resource_limits import is_out_of_files, is_resource_limit
-from cronstable.system.secret import SecretSource
+from cronstable.system.secret import SecretSource, UnreadableSecret
 
 QUEUE_LIMIT: int = 1000
 """The most messages that wait per target before the oldest is dropped. One outage can fail hundreds of jobs."""
@@ -459,7 +459,8 @@ class MessageDeliverer:
 
     def _note_failure(self, entry: QueuedMessage, error: Exception, backoff: Seconds) -> Seconds | None:
         """Record what a failed try has shown. Return the delay before the next one, or None if there is none."""
-        refusal = error if isinstance(error, NotDelivered) else NotDelivered("", retry=isinstance(error, OSError))
+        may_pass = isinstance(error, OSError | UnreadableSecret)
+        refusal = error if isinstance(error, NotDelivered) else NotDelivered("", retry=may_pass)
         is_limit = is_resource_limit(error) or (refusal.retry and is_out_of_files(self._host.fs))
         entry.met_local_fault |= is_limit
         entry.rest = refusal.rest or entry.rest

@@ -7,6 +7,8 @@ import subprocess
 from collections.abc import Callable, Mapping
 from email import message_from_bytes, policy
 from email.message import EmailMessage
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import anyio
 import pytest
@@ -252,3 +254,25 @@ def test_sendmail_gets_a_long_mail_as_text(tmp_path, make_report, script, error)
     mail = message_from_bytes((tmp_path / "sendmail.mail").read_bytes(), policy=policy.default)
     assert (mail["To"], text_of(mail) == body) == ("alice", True)
     assert (tmp_path / "sendmail.arguments").read_text() == "-i -t -f me@example.org\n"
+
+
+@pytest.mark.parametrize(
+    ("end", "retry"),
+    [
+        *((ProcessEnd(code), True) for code in (68, 71, 74, 75, 76)),
+        *((ProcessEnd(code), False) for code in (1, 65, 67, 69, 77, 78, 127)),
+        (ProcessEnd(69, output=b"msmtp: server message: 451 4.7.1 greylisted"), True),
+        (ProcessEnd(69, output=b"msmtp: server message: 554 5.7.1 spam, score 451 of 500"), False),
+        (ProcessEnd(-15, timed_out=True), True),
+    ],
+)
+def test_sendmail_is_tried_again_only_after_an_outage(make_report, end, retry):
+    settings = parse({"to": "alice", "from": "root", "smtpHost": "/usr/sbin/sendmail"})
+    processes = SimpleNamespace(run=AsyncMock(return_value=end))
+
+    async def send():
+        await make(settings, FakeHost(VirtualClock.of_loop(), processes=processes)).send(make_report())
+
+    with pytest.raises(NotDelivered) as raised:
+        run_virtual(send)
+    assert raised.value.retry == retry

@@ -42,6 +42,7 @@ from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
 from cronstable.plugin.manager import PluginInfo, Provided
 from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles
+from cronstable.system.secret import SecretSource
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost
 from tests.masks import make_secrets
@@ -551,7 +552,7 @@ def test_shutdown_tries_a_waiting_failure_report_once_more(is_back: bool) -> Non
     ("error", "expected"),
     [
         (NotDelivered("the server answers 404"), "the server answers 404"),
-        (InvalidSettings([Problem(("fromFile",), "the secret cannot be read")]), "the secret cannot be read"),
+        (InvalidSettings([Problem(("fromFile",), "the secret is empty")]), "the secret is empty"),
         (ValueError("bad address https://sesame"), "ValueError in the notifier"),
     ],
 )
@@ -566,6 +567,23 @@ def test_a_permanent_error_is_logged_once_without_foreign_error_text(error: Exce
     assert [text for _, text in done.host.log_lines] == [f"job job: onFailure: post could not be told: {expected}"]
     assert len(done.tries) == 1
     assert done.reports.counts["post"].failed == 1
+
+
+def test_a_failure_is_reported_when_its_secret_is_back(tmp_path, monkeypatch: pytest.MonkeyPatch) -> None:
+    secret, send = tmp_path / "secret", FakeNotifier.send
+
+    async def body(world: World) -> None:
+        async def send_with_secret(notifier: FakeNotifier, message: Message) -> None:
+            await SecretSource(from_file=str(secret)).reveal(world.host)
+            await send(notifier, message)
+
+        monkeypatch.setattr(FakeNotifier, "send", send_with_secret)
+        over(world, job(onFailure=to("a")))
+        await anyio.sleep(600)
+        secret.write_text("sesame")
+        await world.delivered(1, within=60)
+
+    world(body)
 
 
 @pytest.mark.parametrize(
