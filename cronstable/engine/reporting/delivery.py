@@ -3,8 +3,8 @@
 Each distinct reporter section is a *target* with its own bounded queue and task, so a hung endpoint delays no other.
 A notifier with several receivers has one more target for each, and the section's own target only copies to them.
 Messages from one job to one kind of notifier are delivered in order, even across targets. A failure report that
-the receiver did not take moves to the target's backlog, where it delays no other message. So does any message that met
-a limit of this machine. ``rules/resending.py`` times its next try.
+the receiver did not take moves to the target's backlog, where it delays no other message. So does an alert, and any
+message that met a limit of this machine. ``rules/resending.py`` times its next try.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from cronstable.config.report_sections import ADDRESS_KEYS
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.descriptions import describe_message, name_event
-from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
+from cronstable.engine.reporting.rules.resending import KEEP_TRYING, KEEP_TRYING_ALERT, LIMIT, Backlog
 from cronstable.engine.reporting.rules.undelivered import FailedDeliveryLog, ReportRoute
 from cronstable.engine.reporting.sections import SectionParser, get_sections, identify_section
 from cronstable.messages.group_text import list_jobs
@@ -113,7 +113,7 @@ class QueuedMessage(Struct, eq=False):
 
     @property
     def is_kept(self) -> bool:
-        """Whether it moves to the backlog after a temporary error."""
+        """Whether only the backlog resends it after a temporary error."""
         if self.audience is Audience.PAGERS:
             return True  # The delivery of its group would count for it too.
         if name_event(self.message) in RELOAD_EVENTS:
@@ -123,6 +123,16 @@ class QueuedMessage(Struct, eq=False):
         # ``AlertSender`` resends an alert only until its first receiver has it.
         is_owed = self.is_closing or self.rest is not None or (self.chain.receiver is not None and self.is_alert)
         return is_owed or self.met_local_fault or _as_failure_report(self.message) is not None
+
+    @property
+    def lifetime(self) -> Seconds:
+        """How long the backlog tries it, from when it was queued."""
+        if self.is_kept:
+            return KEEP_TRYING
+        return KEEP_TRYING_ALERT if self.is_alert else 0.0
+
+    def may_retry(self, now: float) -> bool:
+        return now < self.queued_at + self.lifetime
 
     @property
     def backlog_key(self) -> str:
@@ -289,13 +299,14 @@ class MessageDeliverer:
         finally:
             self._mark_done(entry)
         report = entry.message
-        is_retrying = is_held or (is_temporary and entry.is_kept)
+        is_retrying = is_held or (is_temporary and entry.may_retry(self._clock.now().boot))
         if reason is not None:
             self.counts[target.name].failed += 1
             self._log.error("%s: %s could not be told: %s", describe_message(entry.message), target.name, reason)
             self._show_failure(target, entry, reason, is_retrying=is_retrying)
         if is_retrying:
-            self._log.info("%s: %s is tried for %g h", describe_message(report), target.name, KEEP_TRYING / 3600)
+            period = f"for {KEEP_TRYING / 3600:g} h" if entry.is_kept else "again"
+            self._log.info("%s: %s is tried %s", describe_message(report), target.name, period)
             if isinstance(report, Report):
                 entry.message = replace(report, record=shorten_output(report.record))
             if (evicted := target.backlog.add(key, entry, self._clock.now().boot)) is not None:
@@ -311,7 +322,7 @@ class MessageDeliverer:
             return True
         reason, is_temporary = await self._deliver(target, entry, 1)
         now = self._clock.now().boot
-        if is_temporary and now < entry.queued_at + KEEP_TRYING:
+        if is_temporary and entry.may_retry(now):
             target.backlog.postpone(job, now)
             self._show_failure(target, entry, str(reason), is_retrying=True)
             return False
@@ -319,8 +330,10 @@ class MessageDeliverer:
         if reason is None:
             self._log.info("%s: %s was told after all", describe_message(entry.message), target.name)
             self._end(entry)
-        else:
+        elif entry.is_kept:
             self._give_up(target, entry, reason)
+        else:
+            self._show_failure(target, entry, reason, is_retrying=False)  # The alert's incident sends it anew.
         return True
 
     async def _reroute(self, target: _Target, entry: QueuedMessage) -> bool:

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from cronstable.api import HttpResponse, NotDelivered, RecordsUnreadable, template_variables
+from cronstable.api import Drain, HttpResponse, NotDelivered, RecordsUnreadable, template_variables
 from cronstable.leadership import LeaseTiming
 from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
@@ -234,3 +234,28 @@ async def test_the_heartbeat_follows_the_leader_and_stops_without_one(caplog):
         assert await count_pings() == 0
     assert caplog.text.count("heartbeat: the ping failed: HTTP 500") == 1
     assert "sesame" not in caplog.text
+
+
+@pytest.mark.parametrize(("outage", "delay"), [(8, 30), (200, 30), (290, 70), (400, 30)])
+@virtual
+async def test_an_alert_arrives_once_and_soon_after_an_outage_of_its_receiver(outage, delay):
+    async with World(schedule="2 8 * * *").warmed_up("a") as world:
+        world.failing_nodes, world.receiver_down = "a", True
+        await world.wait_until(120 + outage)
+        world.receiver_down = False
+        await anyio.sleep(delay)
+        assert world.alerts == [("failing", 1)]
+        await world.wait(20)
+        assert world.alerts == [("failing", 1)]
+
+
+@virtual
+async def test_a_former_leader_does_not_repeat_the_alert_that_its_successor_sends():
+    async with World(schedule="2 8 * * *").warmed_up() as world:
+        world.failing_nodes, world.receiver_down = "ab", True
+        await world.wait_until(130)
+        await world.nodes[0].do(Drain())
+        await world.wait_until(800)
+        world.receiver_down = False
+        await world.wait(30)
+        assert world.alerts == [("failing", 1)]

@@ -13,6 +13,11 @@ FIRST_DELAY: Final[Seconds] = 5.0
 MAX_DELAY: Final[Seconds] = 30.0
 KEEP_TRYING: Final[Seconds] = 86_400.0
 """How long a failure report is tried."""
+KEEP_TRYING_ALERT: Final[Seconds] = 240.0
+"""How long an alert is tried. After 5 minutes its incident sends it anew, perhaps on another node.
+
+If another node sends the job's recovery within this time, the alert can arrive after the recovery.
+"""
 LIMIT: Final = 1000
 """The most reports that wait for one receiver."""
 
