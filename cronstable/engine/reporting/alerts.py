@@ -63,7 +63,7 @@ from cronstable.model.job_state import (
     select_deciding,
     settles,
 )
-from cronstable.model.output import shorten_output
+from cronstable.model.output import discard_output, shorten_output
 from cronstable.model.policies import AlertPolicy
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Outcome, RowKind, RunRecord, had_nothing_to_do, merge_rows
@@ -107,6 +107,7 @@ class AlertSender(RunObserver):
         )
         self._missed: dict[str, list[MissedRow]] = {}  # by incident: the rows of a queued update that has not begun
         self._dismissals: dict[str, Sequence[RunRecord]] = {}  # by job: those that were read, and still count
+        self._early_successes: dict[str, RunRecord] = {}  # by job: the last one from before the store has opened
         self.keeper = IncidentKeeper(
             loaded=self._loaded,
             host=self._host,
@@ -120,7 +121,7 @@ class AlertSender(RunObserver):
             grouper=self._grouper,
             advisers=self._advisers,
             dismissals=self._dismissals,
-            add_late_success=self._add_success_since_rename,
+            add_late_success=self._add_uncounted_success,
             close_if_settled=self._close_if_settled,
         )
 
@@ -170,6 +171,8 @@ class AlertSender(RunObserver):
             return  # Later runs succeed during a stall, but the job has not recovered while earlier ones hang.
         record = shorten_output(report.record)
         row = encode_run(record, self._loaded.node)
+        if event == "onSuccess" and self._state.configured and not self._state.is_open:
+            self._early_successes[job.name] = discard_output(record)
 
         async def change(incident: Incident | None) -> Incident | None:
             if event == "onSuccess":
@@ -483,13 +486,18 @@ class AlertSender(RunObserver):
             failed.pop()
         return failed
 
-    async def _add_success_since_rename(self, incident: Incident) -> Incident:
-        """End the streak if the job has succeeded under another name than the incident had at that time."""
+    async def _add_uncounted_success(self, incident: Incident) -> Incident:
+        """End the streak with a success that has not found the incident: it had another name, or was not read yet."""
         job = self._gate.jobs.get(incident.job)
         last = decode_run(incident.job, incident.run)
         if job is None or last is None or not incident.is_failing or not self._is_own(job, last):
             return incident
-        if not self._gate.may_start(job) or (policy := self._find_policy(job)) is None:
+        if (policy := self._find_policy(job)) is None:
+            return incident
+        early = self._early_successes.get(job.name)
+        if early is not None and early.finished_at > last.finished_at:
+            return await self._add_success(job, incident, early, policy)
+        if not self._gate.may_start(job):
             return incident
         rows = (row for row in self._gate.list_rows(job) if self._is_own(job, row))
         later = (row for row in rows if row.outcome is Outcome.SUCCESS and row.finished_at > last.finished_at)

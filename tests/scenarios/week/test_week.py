@@ -30,7 +30,7 @@ sla.minRuntimeSeconds          | kept     kept    kept    kept   kept      kept 
 that onLate was sent           | kept     kept    kept    kept   kept      kept    kept
 the page of onLate             | kept     kept    kept    kept   kept      kept    kept
 alert.afterFailures            | kept     lost    kept    kept   kept      kept    kept
-an alert's recovery            | kept     lost    kept    kept   kept      kept    kept
+an alert's recovery            | kept     kept    kept    kept   kept      kept    kept
 alert.repeatAfter              | kept     kept    kept    kept   kept      kept    kept
 a mute                         | kept     kept    kept    kept   kept      kept    kept
 an alert that a mute holds     | kept     kept    kept    kept   kept      kept    kept
