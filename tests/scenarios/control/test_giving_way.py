@@ -133,6 +133,19 @@ async def test_a_broken_node_leads_while_the_whole_one_cannot(fault):
 
 
 @virtual
+async def test_a_whole_node_that_returns_gets_the_lead_without_the_pause_between_tries():
+    async with Site(DUMP).running() as site:
+        broken = await site.start("broken", wait=10)
+        whole = await site.start_whole()
+        await until(lambda: whole.leads, within=15, every=0.5)
+        assert await whole.do(Drain()) == Done(message="broken leads")
+        await anyio.sleep(5)
+        await whole.do(Undrain())
+        await anyio.sleep(15)
+        assert (whole.leads, whole.terms, broken.terms) == (True, 2, 2)
+
+
+@virtual
 async def test_a_node_that_answers_but_never_takes_over_is_tried_ever_more_rarely():
     class Unwilling(Server):
         def make_election(self, *arguments):
