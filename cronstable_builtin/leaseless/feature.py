@@ -9,6 +9,7 @@ from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.leaseless.departure_watch import DepartureWatch
+from cronstable_builtin.leaseless.first_times import FirstTimes
 from cronstable_builtin.leaseless.former_owners import FormerOwners
 from cronstable_builtin.leaseless.lost_work import LostWork
 from cronstable_builtin.leaseless.open_work import OpenWorkList
@@ -57,6 +58,9 @@ class LeaselessFeature:
             cluster=core.cluster_manager, departures=departures, description=view.self_description, clock=core.clock
         )
         view.replica.observers.append(watch)
+        first_times = FirstTimes(
+            own=view.own_work, replica=view.replica, description=view.self_description, clock=core.clock
+        )
         self._open_work = OpenWorkList(
             loaded=core.loaded_config,
             cluster=core.cluster_manager,
@@ -71,6 +75,7 @@ class LeaselessFeature:
             description=view.self_description,
             departures=departures,
             rollout=self._rollout,
+            first_times=first_times,
             clock=core.clock,
         )
 

@@ -132,6 +132,7 @@ class LostWork:
         """Ask the other nodes about the open work, and settle it. Other owners' jobs are asked about less often."""
         if not self._cluster.has_peers:
             return
+        self._open.follow_formation()
         await self._former_owners.prepare()
         await self._other_owners.follow()
         if (view := self._open.find_quorum()) is None:

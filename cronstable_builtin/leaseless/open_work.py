@@ -30,6 +30,7 @@ from cronstable_builtin.cluster_view.rules.merging import list_known
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.cluster_view.runs.self_description import SETTLING_TIME, SelfDescription
+from cronstable_builtin.leaseless.first_times import FirstTimes
 from cronstable_builtin.leaseless.rollout import Rollout
 from cronstable_builtin.leaseless.rules.circumstances import get_owner, is_made_up_soon, merge_circumstances
 from cronstable_builtin.leaseless.rules.departures import FOR_EVER, DepartureTracker
@@ -73,6 +74,7 @@ class OpenWorkList(RunObserver):
     _description: SelfDescription
     _departures: DepartureTracker
     _rollout: Rollout
+    _first_times: FirstTimes
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -116,6 +118,12 @@ class OpenWorkList(RunObserver):
             self._description.note_quorum(now)
         return view
 
+    def follow_formation(self) -> None:
+        """Open the times of a new cluster's first seconds, if a node has failed."""
+        self.find_quorum()
+        for name, times in self._first_times.release().items():
+            self._add_open(name, times, Circumstances(owners=tuple(self._first_times.owners)))
+
     def _find_job(self, name: str) -> Job | None:
         """Return the job if it has occurrences that an election assigns."""
         job = self._jobs.get(name)
@@ -143,13 +151,17 @@ class OpenWorkList(RunObserver):
             return
         if decision.verdict is Verdict.DEFER:
             self._deferred.setdefault(name, {})[at] = self._clock.now().boot + LONGEST_DEFERRAL
+        view = self._own.get_view()
+        if is_late or (view is not None and view.stale):
+            self._first_times.note_stall()
         self.find_quorum()
         due = TimeRange(int(decision.evidence.get("first") or at) - 1, at)
         other = get_owner(decision)
-        if other is None or other == self._replica.node:
-            self._leave(name, due, ())
-        elif self._shares_runs(other):
-            self._leave(name, due, (other,))
+        owners = () if other is None or other == self._replica.node else (other,)
+        if self._due.is_original(name):
+            self._first_times.set_aside(name, due, owners)
+        if not self._first_times.is_excused(at) and all(map(self._shares_runs, owners)):
+            self._leave(name, due, owners)
 
     def _leave(self, name: str, due: TimeRange, owners: tuple[str, ...]) -> None:
         """Open the times that this node leaves to the election, if they count."""
@@ -257,8 +269,8 @@ class OpenWorkList(RunObserver):
         seen = list_known(recent, (*running, *(each.key for each in orphans)))
         over = [each for each in orphans if self._is_over(each, rows, running)]
         self.close(name, intersect(times, seen), over)
-        after = (self._description.formed_at or 0) + SETTLING_TIME
-        self._set_open(name, clip(self._open.get(name, ()), after))
+        if (formed_at := self._description.formed_at) is not None:  # No time was due before the first quorum.
+            self._set_open(name, clip(self._open.get(name, ()), formed_at))
 
     def _is_over(self, orphan: OrphanedRun, rows: Sequence[RunRecord], running: Sequence[RunKey]) -> bool:
         """Return True if an orphan needs no report: its daemon has spoken since, or its result or retry is known."""

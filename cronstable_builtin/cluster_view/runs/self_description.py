@@ -19,7 +19,7 @@ from cronstable_builtin.cluster_view.rules.messages import Lifetime, Sender
 from cronstable_builtin.cluster_view.rules.waits import View
 
 SETTLING_TIME: Final = 10
-"""For so many seconds after a new cluster has a quorum, or a quorum has a new job, its nodes track no occurrence."""
+"""For so many seconds after a new cluster has a quorum, or a quorum has a new job, the owners may still change."""
 WAITS_PER_SECOND: Final = 2000
 """A list of more waiting attempts is read again only after a second for every so many, because that takes long."""
 
