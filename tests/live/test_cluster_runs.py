@@ -87,8 +87,8 @@ def test_any_node_answers_for_the_cluster(cluster, source):
     wait_until(lambda: all(call(n, "/summary")["jobs"]["failing"] == 2 for n in nodes), 30, "the failure")
     last = call(a, LEDGER)["last_run"]
     heading = f"cronstable: run {failed} on node-a, started {shorten(last['started_at'])}: failed"
-    notice = "cronstable: stdout is not kept; set `captureStdout: true`"
-    assert invoke(logs_command, b, "close/ledger") == f"{heading}\nORA-01653\n{notice}\n"
+    notice = "cronstable: stdout is not archived; set `captureStdout: true`\n" if source == "store" else ""
+    assert invoke(logs_command, b, "close/ledger") == f"{heading}\nORA-01653\n{notice}"
     if source == "store":
         wait_until(lambda: call(b, "/state/records?prefix=logs/")["total"], 30, "the archive")
     a.kill()
