@@ -44,7 +44,7 @@ async def test_a_date_that_is_added_afterwards_hides_no_lost_work(setup):
         await fleet.wait_until(10)
         for each in fleet.nodes[::-1]:
             await each.stop()
-        await fleet.wait_until(600)
+        await fleet.wait_until(900)  # The catch-up window of both times is over.
         node = await fleet.start("a", wait=30)
         fleet.sections["calendars"] = close(TODAY, LATER)
         node = await deploy(fleet, jobs)
