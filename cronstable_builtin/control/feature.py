@@ -115,6 +115,7 @@ def _build_pause_commands(core: Components, view: ClusterViewFeature) -> PauseCo
         state=core.state_client,
         pauses=core.pause_tracker,
         status_exchange=view.status_exchange,
+        runs=view.shared_runs,
         clock=core.clock,
         ids=core.ids,
     )

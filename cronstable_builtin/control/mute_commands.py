@@ -3,36 +3,23 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Final
-
-from attrs import define
 
 from cronstable.engine.gate.rules.pauses import PauseChange
-from cronstable.model.clock import Seconds
 from cronstable.model.printable import format_names
 from cronstable.plugin.contract.commands import Done
-from cronstable_builtin.cluster_view.rules.node_status import POLL_INTERVAL, QUICK_INTERVAL
-from cronstable_builtin.cluster_view.shared_runs import SharedRuns
 from cronstable_builtin.control.pause_commands import (
-    CHECK_INTERVAL,
     MAX_JOBS_NAMED,
     NOT_CONNECTED,
     THROUGH_STORE,
     PauseCommands,
 )
 
-ANSWER_TIMEOUT: Final[Seconds] = POLL_INTERVAL + 2
-"""How long a change waits for the other nodes. Each reads the statuses once in that time."""
 
-
-@define(kw_only=True, eq=False, repr=False, slots=False)
 class MuteCommands(PauseCommands):
     """Executes the commands on the tracker of the mutes.
 
     Any node can send a message, so a mute waits for all nodes, and not for the leader. It stays out of the claim log.
     """
-
-    _runs: SharedRuns
 
     def _predict(self, change: PauseChange, *, is_group: bool) -> Done:
         done = replace(super()._predict(change, is_group=is_group), blocked=())  # The jobs' children still run.
@@ -69,22 +56,3 @@ class MuteCommands(PauseCommands):
         if problems:
             return False, f"not confirmed: {'; '.join(problems)}"
         return True, f"confirmed by {', '.join(sorted({self._loaded.node, *self._list_informed(change)}))}"
-
-    async def _wait_for_nodes(self, change: PauseChange) -> list[str]:
-        """Return the nodes that may be up, and have not answered. If the nodes are not known, wait the whole time."""
-        with self._status_exchange.ask(change.id):
-            await self._clock.sleep(2 * QUICK_INTERVAL)  # The next read shows the nodes that have just started.
-            await self._runs.refresh()
-            knows_nodes = self._runs.get_coverage().source != "none"
-            members = self._runs.list_members()
-            down = [each.name for each in members if each.status in ("stopped", "silent")]
-
-            def list_unheard() -> list[str]:
-                nodes = {each.name for each in members} | {each.node for each in self._status_exchange.list_statuses()}
-                return sorted(nodes.difference([self._loaded.node], down, self._list_informed(change)))
-
-            def is_answered() -> bool:
-                return knows_nodes and not list_unheard()
-
-            await self._status_exchange.wait_until(is_answered, ANSWER_TIMEOUT, CHECK_INTERVAL)
-        return list_unheard()

@@ -20,6 +20,7 @@ from cronstable.engine.gate.rules.pauses import ALL_JOBS_LAYER, PauseChange, Pau
 from cronstable.engine.gate.rules.protection import is_forbidden
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.policies import ClusterPolicy
 from cronstable.model.printable import format_names
 from cronstable.plugin.contract.commands import (
     Actor,
@@ -33,11 +34,15 @@ from cronstable.plugin.contract.commands import (
     ResumeJobs,
 )
 from cronstable.plugin.contract.system import Ids
+from cronstable_builtin.cluster_view.rules import node_status
+from cronstable_builtin.cluster_view.shared_runs import SharedRuns
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_builtin.control.rules.maintenance import list_layers_to_resume
 
 CONFIRM_TIMEOUT: Final[Seconds] = 12.0
 """How long a change waits for the leader, which looks for requests every 5 seconds."""
+ANSWER_TIMEOUT: Final[Seconds] = node_status.POLL_INTERVAL + 2
+"""How long a change waits for the other nodes. Each reads the statuses once in that time."""
 PEER_TIMEOUT: Final[Seconds] = 3.0
 RESTORE_TIMEOUT: Final[Seconds] = 3.0
 MAX_JOBS_NAMED: Final = 5
@@ -57,6 +62,7 @@ class PauseCommands:
     _state: StateClient
     _pauses: PauseTracker
     _status_exchange: StatusExchange
+    _runs: SharedRuns
     _clock: Clock
     _ids: Ids
 
@@ -186,10 +192,20 @@ class PauseCommands:
         if not has_log:
             nodes = ", ".join(sorted({self._loaded.node, *self._list_informed(change)}))
             return False, f"best effort, because this backend has no claim log: known to {nodes}"
-        if is_answered:
-            return True, "confirmed by the leader"
         later = THROUGH_STORE if self._state.shared else "it reaches the other nodes once they can hear this node"
+        if is_answered:
+            return await self._confirm_with_followers(change, later)
         return False, f"not confirmed: no leader has acknowledged it, so only this node is sure to follow it; {later}"
+
+    async def _confirm_with_followers(self, change: PauseChange, later: str) -> tuple[bool, str]:
+        """Wait for all nodes if they can start a paused job without a leader. The store may be stopped next."""
+        jobs = filter(None, map(self._loaded.jobs.get, self._pauses.select(change)))
+        policies = {job.options.cluster_policy for job in jobs}
+        if change.pause is None or policies <= {ClusterPolicy.LEADER}:
+            return True, "confirmed by the leader"
+        if unheard := await self._wait_for_nodes(change):
+            return False, f"not confirmed: the leader has it, but no answer came from {', '.join(unheard)}; {later}"
+        return True, "confirmed by the leader and by each node that is up"
 
     def _describe_unshared(self, *, is_full: bool) -> str:
         if is_full:
@@ -217,6 +233,27 @@ class PauseCommands:
             return await self._status_exchange.wait_until(
                 lambda: peers.issubset(self._list_informed(change)), PEER_TIMEOUT, CHECK_INTERVAL
             )
+
+    async def _wait_for_nodes(self, change: PauseChange) -> list[str]:
+        """Return the nodes that may be up, and have not answered. If the nodes are not known, wait the whole time."""
+        with self._status_exchange.ask(change.id):
+            await self._clock.sleep(
+                2 * node_status.QUICK_INTERVAL
+            )  # The next read shows the nodes that have just started.
+            await self._runs.refresh()
+            knows_nodes = self._runs.get_coverage().source != "none"
+            members = self._runs.list_members()
+            down = [each.name for each in members if each.status in ("stopped", "silent")]
+
+            def list_unheard() -> list[str]:
+                nodes = {each.name for each in members} | {each.node for each in self._status_exchange.list_statuses()}
+                return sorted(nodes.difference([self._loaded.node], down, self._list_informed(change)))
+
+            def is_answered() -> bool:
+                return knows_nodes and not list_unheard()
+
+            await self._status_exchange.wait_until(is_answered, ANSWER_TIMEOUT, CHECK_INTERVAL)
+        return list_unheard()
 
     def _list_informed(self, change: PauseChange) -> list[str]:
         return [other.node for other in self._status_exchange.list_statuses() if change.id in other.heard]

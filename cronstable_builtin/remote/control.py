@@ -36,7 +36,7 @@ _Answer = TypeVar("_Answer", bound=ChangeJson)
 
 jobs_argument = click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
 all_option = click.option("--all", "is_all", is_flag=True, help="Select every job.")
-_strict_option = click.option("--strict", is_flag=True, help="Exit with 1 if the cluster's leader has not confirmed.")
+_strict_option = click.option("--strict", is_flag=True, help="Exit with 1 unless the cluster has confirmed.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
 
 
@@ -68,8 +68,8 @@ def pause_command(
     """Skip the scheduled runs of each JOB for a while, in the whole cluster.
 
     JOB is a name, or a pattern with * and ?. A paused job can still be started manually. In a cluster, the command
-    waits for the leader's confirmation, and says so if there is none. Skipped times are not caught up, so a warning
-    names those of a job with `onMissed: run-all`.
+    waits for the leader's confirmation, and says so if there is none. For an `EveryNode` or `PreferLeader` job, it
+    waits for all nodes. Skipped times are not caught up, so a warning names those of a job with `onMissed: run-all`.
 
     A pause takes the place of a job's earlier one. If that would last longer, a warning names it, and a terminal asks.
     With --all, a job keeps its own pause.
