@@ -241,7 +241,12 @@ async def measure_client(target: Directory | Etcd, names: Sequence[str], rows: i
     """Open the store with the daemon's state client, and measure its reads and writes."""
     host = build_host(SystemFiles(), target.create_http())
     client = StateClient(
-        make=lambda policy, host: target.make(policy.settings, host), host=host, clock=host.clock, rng=host.rng, log=LOG
+        make=lambda policy, host: target.make(policy.settings, host),
+        node_reserve=None,
+        host=host,
+        clock=host.clock,
+        rng=host.rng,
+        log=LOG,
     )
     config = StateConfig(StateStoreBackend(name=target.name, factory="x:y"), target.settings, target.section)
     client.configure(config)

@@ -42,6 +42,7 @@ from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.locks import StoreLeases
 from cronstable.engine.state.node_copy import NodeCopy
 from cronstable.engine.state.node_records import CounterStore, ManifestWriter
+from cronstable.engine.state.node_reserve import NodeReserve
 from cronstable.engine.state.output_archive import Archive
 from cronstable.engine.state.row_reader import RowReader
 from cronstable.engine.state.run_lists import RunLists
@@ -63,8 +64,20 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
     parts.event_bus = EventBus(parts.log)
     parts.recent_output = RecentOutput()
     parts.daemon_host = DaemonHost(seams=deps.seams, log=parts.log, bus=parts.event_bus, hub=parts.recent_output)
+    parts.node_copy = NodeCopy(
+        loaded=parts.loaded_config,
+        name_owner=lambda: name_copy_owner(parts.loaded_config.config, deps.hostname),
+        files=deps.seams.node_files,
+        threads=deps.seams.threads,
+        log=parts.log,
+    )
     parts.state_client = StateClient(
-        make=deps.make_store, host=parts.daemon_host, clock=parts.clock, rng=deps.seams.rng, log=parts.log
+        make=deps.make_store,
+        node_reserve=NodeReserve(parts.node_copy),
+        host=parts.daemon_host,
+        clock=parts.clock,
+        rng=deps.seams.rng,
+        log=parts.log,
     )
     parts.cluster_manager = ClusterManager(
         current=parts.loaded_config,
@@ -135,17 +148,10 @@ def _make_tracker(parts: Components, streams: PauseStreams) -> PauseTracker:
     )
 
 
-def _build_pauses(parts: Components, deps: Dependencies) -> None:
-    """Build the pauses, the mutes, and the copy from which a daemon knows them without its store."""
+def _build_pauses(parts: Components) -> None:
+    """Build the pauses, the mutes, and what keeps them in the node's copy."""
     parts.pause_tracker = _make_tracker(parts, PAUSES)
     parts.mute_tracker = _make_tracker(parts, MUTES)
-    parts.node_copy = NodeCopy(
-        loaded=parts.loaded_config,
-        name_owner=lambda: name_copy_owner(parts.loaded_config.config, deps.hostname),
-        files=deps.seams.node_files,
-        threads=deps.seams.threads,
-        log=parts.log,
-    )
     parts.pause_copier = PauseCopier(
         copy=parts.node_copy,
         pauses=parts.pause_tracker,
@@ -159,7 +165,7 @@ def _build_pauses(parts: Components, deps: Dependencies) -> None:
 def build_history(parts: Components, deps: Dependencies) -> None:
     """Build what keeps the records of jobs and runs in the state store."""
     _build_run_history(parts)
-    _build_pauses(parts, deps)
+    _build_pauses(parts)
     parts.archive = Archive(state=parts.state_client, output=parts.recent_output)
     parts.daemon_id = DaemonId(parts.ids.token(6), deps.hostname, (deps.pid, deps.table.identify(deps.pid) or ""))
     parts.run_lists = RunLists(

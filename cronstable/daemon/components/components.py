@@ -65,6 +65,7 @@ from cronstable.engine.recovery.survivors import ProcessAdopter
 from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.groups import AlertGrouper
+from cronstable.engine.reporting.held_copier import HeldCopier
 from cronstable.engine.reporting.lost_groups import LostGroupFinder
 from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
@@ -130,6 +131,7 @@ class Components:
     event_bus: EventBus
     recent_output: RecentOutput
     daemon_host: DaemonHost
+    node_copy: NodeCopy
     state_client: StateClient
     cluster_manager: ClusterManager
     job_scopes: JobScopes
@@ -151,7 +153,6 @@ class Components:
     run_history: RunHistory
     pause_tracker: PauseTracker
     mute_tracker: PauseTracker
-    node_copy: NodeCopy
     pause_copier: PauseCopier
     archive: Archive
     daemon_id: DaemonId
@@ -184,6 +185,7 @@ class Components:
     lost_group_finder: LostGroupFinder
     result_reporter: ResultReporter
     untold_finder: UntoldFinder
+    held_copier: HeldCopier
 
     # retries.build_saved
     retry_leaving: RetryLeaving

@@ -22,6 +22,7 @@ from cronstable.engine.recovery.survivors import ProcessAdopter
 from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.groups import AlertGrouper
+from cronstable.engine.reporting.held_copier import HeldCopier
 from cronstable.engine.reporting.incidents import IncidentStore
 from cronstable.engine.reporting.lost_groups import LostGroupFinder
 from cronstable.engine.reporting.reports import ReportSender
@@ -149,6 +150,13 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         reporter=parts.result_reporter,
         advisers=parts.adviser_registry,
         host=parts.daemon_host,
+    )
+    parts.held_copier = HeldCopier(
+        loaded=parts.loaded_config,
+        state=parts.state_client,
+        copy=parts.node_copy,
+        incidents=incidents,
+        hooks=parts.alert_sender.keeper.hooks,
     )
 
 

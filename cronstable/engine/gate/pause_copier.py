@@ -1,7 +1,7 @@
 """Keeps the pauses and the mutes in the node's copy, and puts them into force if the daemon starts without its store.
 
 That store is the state store, or else the claim log. The copy ends when the store answers, and is never sent anywhere.
-So a change that the store has not taken is lost at a restart, but only from the store's return on.
+A change that the state store has not taken yet reaches it through the reserve.
 """
 
 from __future__ import annotations

@@ -115,13 +115,13 @@ class HookIncidents:
     def _opens_page(self, job: Job, hook: str) -> bool:
         return self._reports.has_pager(job, [hook]) and not self._reports.is_muted(job.name)
 
-    def hold(self, report: Report, on_stored: Callable[[], None]) -> None:
+    def hold(self, job: Job, hook: str, on_stored: Callable[[], None]) -> None:
         """Store that a mute has held back the report of a hook."""
-        job = self._loaded.find_job(report.job.name) or report.job
+        job = self._loaded.find_job(job.name) or job
 
         async def change(stored: Incident | None) -> Incident:
             incident = stored or self._make_incident(job)
-            return replace(incident, held=tuple(dict.fromkeys((*incident.held, report.event))))
+            return replace(incident, held=tuple(dict.fromkeys((*incident.held, hook))))
 
         async def confirm(before: Incident | None, after: Incident | None) -> None:
             on_stored()

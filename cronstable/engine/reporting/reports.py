@@ -67,7 +67,7 @@ class ReportSender(RunObserver):
         self.pages = OpenPages()
         self.has_late_page: Callable[[Job], bool] = lambda job: False
         """Says whether a breach keeps the job's page of ``onLate`` open. ``IncidentKeeper`` sets it."""
-        self.hold: Callable[[Report, Callable[[], None]], None] = lambda report, on_stored: on_stored()
+        self.hold: Callable[[Job, str, Callable[[], None]], None] = lambda job, hook, on_stored: on_stored()
         """Stores that a mute has held a hook's report back. ``IncidentKeeper`` sets it."""
         self.counts = self._deliverer.counts
 
@@ -142,7 +142,7 @@ class ReportSender(RunObserver):
         sections = get_sections(report.job, report.event)
         self._submit(report, {name: sections.get(name) for name in reporters if name not in held}, report.job.name)
         if held:
-            self.hold(report, partial(self._end_deliveries, report, held))
+            self.hold(report.job, report.event, partial(self._end_deliveries, report, held))
         elif report.event in FAILURE_EVENTS and self.has_pager(report.job, [report.event]):
             self.pages.open(report.record, [report.event], is_own=True)
 

@@ -33,6 +33,7 @@ from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.state_store import (
     HasBatches,
     HasLockCounts,
+    HasReserve,
     HasWarning,
     RecordsUnreadable,
     StateStore,
@@ -87,6 +88,7 @@ class StateClient:
     """Queues, throttles and times out calls to the state store, if one is configured. Only ``call`` raises."""
 
     _make: MakeStore
+    _node_reserve: HasReserve | None
     _host: Host
     _clock: Clock
     _rng: Rng
@@ -225,6 +227,10 @@ class StateClient:
         """Wait for an open store. Until a new or reopened one has answered, only the probe may write."""
         while self._store is None or not (is_probe or self._healthy):
             await self._opened.wait()
+
+    def has_writes_from_reserve(self, stream: str) -> bool:
+        """Return True if this daemon has appended writes that an earlier one has left. No node has heard of those."""
+        return self._reserve is not None and stream in self._reserve.restored
 
     def count_dropped(self, write: Write) -> None:
         """Count and log a write that is not tried again."""
@@ -501,6 +507,8 @@ class StateClient:
     async def list_lost_streams(self) -> set[str]:
         """Flush the queue, and return the streams whose newest write would be lost if the daemon exited now."""
         saved = await self._flush_or_save()
+        if self._reserve is not None and not self._reserve.is_in_store:
+            saved = frozenset()  # The next daemon may be another node's.
         newest = (writes[-1] for writes in self._queue.list_streams())
         return self._overflowed | {write.stream for write in newest if write not in saved}
 
@@ -515,7 +523,7 @@ class StateClient:
     async def finish(self) -> None:
         """Flush the queue at shutdown, and log how many writes are lost."""
         if saved := await self._flush_or_save():
-            self._log.warning("state: writes that wait in the store's reserve for the next daemon: %d", len(saved))
+            self._log.warning("state: writes that wait in the reserve for the next daemon: %d", len(saved))
         if count := len(self._queue) - len(saved):
             lost, them = ("1 write is", "it") if count == 1 else (f"{count} writes are", "them")
             self._log.warning("state: %s lost: the store did not accept %s in time", lost, them)
@@ -530,7 +538,13 @@ class StateClient:
                 fresh = True  # The store has never been open.
                 while True:
                     if store is None and (store := self._create_store(policy)) is not None:
-                        self._reserve = Reserve(store=store, queue=self._queue, clock=self._clock, log=self._log)
+                        self._reserve = Reserve(
+                            store=store,
+                            node_reserve=self._node_reserve,
+                            queue=self._queue,
+                            clock=self._clock,
+                            log=self._log,
+                        )
                         tasks.start_soon(self._reserve.run, self._is_failing)
                     if store is not None and await self._open(store, fresh=fresh):
                         if fresh and isinstance(store, HasWarning):

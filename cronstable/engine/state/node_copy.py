@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, Literal, TypeVar
 
+import anyio
 from attrs import define
 from msgspec import Struct, to_builtins
 
@@ -48,6 +49,8 @@ class NodeCopy:
         self._parts: dict[str, object] = {}
         self._written: _Content | None = None
         self._has_failed = False
+        self._is_read = False
+        self._read_lock = anyio.Lock()
         self._changed = EventWakeup()
 
     @property
@@ -67,7 +70,13 @@ class NodeCopy:
         return self.has_state_store or self.has_claim_log
 
     async def read(self) -> None:
-        """Read what the previous daemon has left. Call this once, before the first ``put``."""
+        """Read what the previous daemon has left. Call this before the first ``put``. Only one call reads."""
+        async with self._read_lock:
+            if not self._is_read:
+                await self._read_file()
+                self._is_read = True
+
+    async def _read_file(self) -> None:
         if self._files is None or not self._is_used:
             return
         owner = self._name_owner()
@@ -96,13 +105,13 @@ class NodeCopy:
             self._changed.clear()
             await self.write()
 
-    async def write(self) -> None:
-        """Write the file, unless it is up to date."""
+    async def write(self) -> bool:
+        """Write the file, unless it is up to date. Return True if it has all parts."""
         if self._files is None or not self._is_used:
-            return
+            return False
         content = _Content(1, self._name_owner(), dict(self._parts))
         if content == self._written:
-            return
+            return True
         self._written = None  # A write that fails or is cancelled leaves the file in doubt.
         write = partial(self._files.replace_copy, content.owner, json.dumps(to_builtins(content)).encode())
         try:
@@ -118,3 +127,4 @@ class NodeCopy:
         else:
             self._written = content
             self._has_failed = False
+        return not self._has_failed

@@ -1,13 +1,14 @@
-"""Copies the queued writes that prevent a second start into the store's reserve, while the store refuses them.
+"""Copies the most important queued writes into a reserve, while the store refuses them.
 
-The next daemon appends them before it reads anything. So a full disk and a restart repeat no run.
+The next daemon appends them before it reads anything. So a full disk and a restart repeat no run, and an outage and a
+restart lose no row and no pause. A store without a reserve of its own uses that of the node.
 """
 
 from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, TypeVar
 
 import anyio
@@ -21,8 +22,10 @@ from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import RESERVE_BYTES, HasReserve, StateStore
 from cronstable.system.wakeup import EventWakeup
 
-KINDS: Final = (WriteKind.CHECKPOINT, WriteKind.RETRY, WriteKind.RUN_RECORD)
+KINDS: Final = (WriteKind.PAUSE, WriteKind.CHECKPOINT, WriteKind.RETRY, WriteKind.RUN_RECORD)
 """The kinds of writes that are copied, the most important first."""
+NODE_KINDS: Final = (WriteKind.PAUSE, WriteKind.RUN_RECORD)
+"""The kinds for the node's reserve. Their records carry their order, so they may follow newer ones of other nodes."""
 SAVE_PAUSE: Final[Seconds] = 0.1
 WRITES_PER_SECOND: Final = 5000
 """The pause after a copy grows by a second for every so many queued writes, because sorting them takes long."""
@@ -38,18 +41,25 @@ class Reserve:
     """The copy for one store. Each of its lines has a stream's name as JSON, a tab, and a record."""
 
     _store: StateStore
+    _node_reserve: HasReserve | None
     _queue: WriteQueue
     _clock: Clock
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._space = self._store if isinstance(self._store, HasReserve) else None
+        own = self._store if isinstance(self._store, HasReserve) else None
+        self.is_in_store = own is not None
+        """False for the node's reserve. Another node, or a new container, does not get its writes."""
+        self._space = own or self._node_reserve
+        self._kinds = KINDS if self.is_in_store else NODE_KINDS
         self._inherited: list[bytes] | None = None  # the lines of earlier daemons, or None until they are read
         self._content: bytes | None = None
         self._lock = anyio.Lock()
         self._woken = EventWakeup()
         self.saved: frozenset[Write] = frozenset()
         """The queued writes that the reserve has."""
+        self.restored: set[str] = set()
+        """The streams to which ``restore`` has appended."""
 
     def wake(self) -> None:
         """Bring the copy up to date soon."""
@@ -87,6 +97,7 @@ class Reserve:
                 stream = json.loads(name)
                 with anyio.fail_after(RESTORE_CALL_TIMEOUT):
                     await self._store.append(stream, add_stored_at_if_late(stream, data, self._clock.now().wall))
+                self.restored.add(stream)
                 del lines[0]  # This list is `_inherited`, so no later copy has the line.
         await self.save(lambda write: True)
 
@@ -98,7 +109,8 @@ class Reserve:
             if (inherited := await self._read(RESERVE_TIMEOUT)) is None:
                 return
             room = RESERVE_BYTES - sum(len(line) + 1 for line in inherited)
-            chosen = _choose(([*filter(is_wanted, writes)] for writes in self._queue.list_streams()), room)
+            wanted = ([*filter(is_wanted, writes)] for writes in self._queue.list_streams())
+            chosen = _choose(wanted, self._kinds, room)
             content = b"\n".join([*inherited, *map(_format_line, chosen)])
 
             async def write() -> bool:
@@ -128,15 +140,15 @@ class Reserve:
         return None
 
 
-def _choose(streams: Iterable[list[Write]], room: int) -> list[Write]:
+def _choose(streams: Iterable[list[Write]], kinds: Sequence[WriteKind], room: int) -> list[Write]:
     """Return the writes that fit, in the order of their streams. Each stream's newest write goes before any older one.
 
     An urgent write is left out, because its caller does not act unless it is stored.
     """
     ranked = []
     for writes in streams:
-        wanted = [write for write in writes if write.kind in KINDS and not write.is_urgent]
-        ranked += [(age, KINDS.index(write.kind), write) for age, write in enumerate(reversed(wanted))]
+        wanted = [write for write in writes if write.kind in kinds and not write.is_urgent]
+        ranked += [(age, kinds.index(write.kind), write) for age, write in enumerate(reversed(wanted))]
     chosen = []
     for _, _, write in sorted(ranked, key=lambda each: each[:2]):
         room -= len(_format_line(write)) + 1

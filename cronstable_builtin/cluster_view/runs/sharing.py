@@ -12,6 +12,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.records import make_stream_name
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import SILENT_SKIPS, DecisionRecord, Verdict
 from cronstable.model.events import LeaderChanged
@@ -110,7 +111,10 @@ class RunSharing(RunObserver):
             self._peer_feed.announce()
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
-        """Add rows that were read from the store."""
+        """Add rows that were read from the store. The other nodes may have read it before the reserve's rows came."""
+        if self._state.shared and self._state.has_writes_from_reserve(make_stream_name("runs", job)):
+            self._replica.add_rows(job, [row for row in rows if row.node == self._loaded.node], share=True)
+            self._announce(job)
         self._replica.add_rows(job, rows, share=not self._state.shared)
         if len(rows) >= ROWS_KEPT:
             self._store.search_streak(job)

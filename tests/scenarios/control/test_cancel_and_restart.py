@@ -20,14 +20,17 @@ def set_stores_down(site, is_down):
         node.state_down = is_down
 
 
-async def cancel_and_restart(site, *, is_store_down):
-    """Return the answer to the cancel."""
+async def cancel_and_restart(site, *, is_store_down, keeps_copy=False):
+    """Return the answer to the cancel. It must hold for a next daemon without the node's copy, too."""
     await site.start_all()
     await site.wait_until(5)
     leader = await site.wait_for_leader()
     set_stores_down(site, is_store_down)
     said = await type_in(leader, "cancel charge")
     await anyio.sleep(5)
+    await leader.stop()
+    if not keeps_copy:
+        site.disks[leader.name].clear()
     await site.restart(leader)
     await anyio.sleep(40)
     set_stores_down(site, False)
@@ -47,6 +50,14 @@ async def test_the_cancel_of_a_command(setup, keys, is_store_down, starts_again)
         said = await cancel_and_restart(site, is_store_down=is_store_down)
         assert len(site.starts) == 1 + starts_again
         assert (said.code, "can still start" in said.text) == (int(starts_again), starts_again), said.text
+
+
+@virtual
+async def test_the_nodes_copy_keeps_a_cancel_that_the_store_has_missed():
+    async with OneMachine(CHARGE | {"command": "true"} | REPEATS).running() as site:
+        site.lasts = 1000
+        await cancel_and_restart(site, is_store_down=True, keeps_copy=True)
+        assert len(site.starts) == 1
 
 
 @pytest.mark.rotate("setup")

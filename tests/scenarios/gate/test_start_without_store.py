@@ -8,6 +8,7 @@ import pytest
 from cronstable.api import Actor, Done, MuteJobs, Pause, PauseJobs, Refused, Resume, ResumeJobs
 from tests.daemons import DUE, REPORT, Fleet, virtual
 from tests.scenarios.crontabs import Crontabs
+from tests.scenarios.reporting.test_groups import chat
 from tests.setups import Containers, Etcd, GossipCluster, Guide, OneMachine, Split
 from tests.terminal import type_in
 
@@ -309,6 +310,106 @@ async def test_the_copy_is_written_only_when_it_changes_and_a_failed_write_is_ma
         await anyio.sleep(40)
         await site.restart(node)
         await anyio.sleep(40)
+        assert writes == []
         node = await restart_in_outage(site, site.nodes[-1])
         await end_outage(site)
-        assert (writes, list_started(node)) == ([], [])
+        assert list_started(node) == []
+        writes.clear()  # The reserve has had the rows of the paused times.
+        await anyio.sleep(40)
+        assert writes == []
+
+
+# -- what happens during the outage
+
+
+class OnDatabase(Guide):
+    """One daemon without an election."""
+
+    machines = "a"
+    _find_leader = OneMachine._find_leader
+
+    def __init__(self, *jobs, **keys):
+        super().__init__(*jobs, **keys)
+        self.election = None
+
+
+@pytest.mark.parametrize("policy", ["EveryNode", "PreferLeader"])
+@pytest.mark.parametrize("asked", [0, -1], ids=["leader", "follower"])
+@virtual
+async def test_a_confirmed_pause_holds_on_all_nodes_if_the_store_stops_at_once(policy, asked):
+    async with Guide(job(clusterPolicy=policy)).running() as site:
+        await start_all(site)
+        done = await site.running_nodes[asked].do(PauseJobs((), ("*",), HOUR))
+        set_outage(site, True)
+        assert (done.confirmed, done.message) == (True, "confirmed by the leader and by each node that is up")
+        site.starts.clear()
+        await anyio.sleep(90)
+        assert site.starts == []
+
+
+@virtual
+async def test_a_pause_names_a_frozen_follower_only_if_that_can_start_the_job():
+    async with Guide(job(), job("nightly", clusterPolicy="Leader")).running() as site:
+        node = await start_all(site)
+        site.running_nodes[-1].pause()
+        assert (await type_in(node, "pause nightly --strict")).code == 0
+        result = await type_in(node, "pause import --strict")
+        assert (result.code, "no answer came from c;" in result.text) == (1, True), result.text
+
+
+@pytest.mark.parametrize("setup", [OnDatabase, Guide])
+@pytest.mark.parametrize("command", [Pause("import", HOUR), PauseJobs((), ("*",), HOUR)], ids=["one", "all"])
+@virtual
+async def test_a_pause_and_a_mute_from_the_outage_reach_the_store_after_a_restart(setup, command):
+    async with setup(job()).running() as site:
+        node = await start_all(site)
+        set_outage(site, True)
+        await do(node, command)
+        await do(node, MuteJobs(("import",), (), HOUR))
+        for _ in range(2):
+            node = await restart_in_outage(site, node)
+        await end_outage(site)
+        snapshots = [each.snapshot() for each in site.running_nodes]
+        assert all((set(each.paused), set(each.muted)) == ({"import"}, {"import"}) for each in snapshots)
+
+
+@pytest.mark.parametrize("command", [Pause("import", HOUR), PauseJobs((), ("*",), HOUR)], ids=["one", "all"])
+@virtual
+async def test_a_pause_from_the_reserve_does_not_undo_a_later_resume(command):
+    async with Guide(job()).running() as site:
+        node = await start_all(site)
+        set_outage(site, True)
+        await do(node, command)
+        await node.stop()
+        await end_outage(site)
+        await do(site.running_nodes[0], Resume("import"))
+        await site.restart(node)
+        await anyio.sleep(60)
+        assert [each.snapshot().paused for each in site.running_nodes] == [{}] * 3
+
+
+@pytest.mark.parametrize("setup", [OnDatabase, Guide])
+@virtual
+async def test_the_runs_of_an_outage_keep_their_rows_and_their_held_reports_after_a_restart(setup):
+    once = {"schedule": "0 2 8 * * * *"}
+    jobs = job("fails", onFailure={"report": chat()}, **once), job("fine", alert=REPORT, onMissed="run-once", **once)
+    async with setup(*jobs).running() as site:
+        site.failing.add("fails")
+        await do(await start_all(site), MuteJobs(("fails",), (), DUE + 400))
+        await site.wait_until(60)
+        set_outage(site, True)
+        await site.wait_until(125)
+        starts = list(site.starts)
+        assert len(starts) == 2 * len(site.machines)
+        for node in site.running_nodes:
+            await restart_in_outage(site, node)
+        await end_outage(site)
+        await site.wait_until(399)
+        site.messages.clear()  # A stop during an outage says that a job may run twice.
+        await site.wait_until(700)
+        assert site.starts == starts
+        assert [(each.job.name, each.event) for each in site.messages] == [("fails", "onFailure")] * len(site.machines)
+        for node in site.running_nodes:
+            lines = (await type_in(node, "status")).text.splitlines()
+            states = sorted(line.split()[0] for line in lines if " fails " in line or " fine " in line)
+            assert states == sorted(["failed", "ok"] * len(site.machines))

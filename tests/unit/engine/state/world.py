@@ -131,7 +131,7 @@ class World:
         self.stores = [store(self.clock)]
         self.created = 0
         self.client = StateClient(
-            make=self._make, host=self.host, clock=self.clock, rng=SeededRng("s"), log=self.host.log
+            make=self._make, node_reserve=None, host=self.host, clock=self.clock, rng=SeededRng("s"), log=self.host.log
         )
 
     def _make(self, policy: StateConfig, host: object) -> Store:
