@@ -168,6 +168,8 @@ def _explain_type(error: _SchemaFailure) -> Iterator[Problem]:
         hint = "put text that contains `: ` or starts with { in quotes"
     if error.path[-1:] == ("value",) and isinstance(error.instance, dict) and "fromFile" in error.instance:
         hint = "write `fromFile` in place of `value`, and not below it"
+    if isinstance(error.instance, str) and "fromEnvVar" in error.schema.get("properties", {}):
+        hint = "write `{value: ...}`, `{fromFile: ...}` or `{fromEnvVar: ...}`"
     if error.path[-2:] == ("schedule", "at") and isinstance(error.instance, list):
         hint = "write `schedule: [{at: ...}, {at: ...}]`"
     yield Problem(error.path, f"must be {wanted}{actual}", hint=hint)

@@ -211,6 +211,7 @@ def test_a_default_for_processes_is_named_if_all_jobs_have_runners(check, line):
         ("env_file: ~/app.env", "work", "`~` is not expanded"),
         ("environment: [{key: A, fromFile: ~/login}]", "work", "`~` is not expanded"),
         ("environment: [{key: A, value: {fromFile: login}}]", "work", "in place of `value`"),
+        ("monitor: {url: 'https://checks.example.org/x'}", "work", "`{value: ...}`"),
         ("docker: {image: a}, workingDirectory: /app", "", "`docker.working_dir`"),
         ("docker: {image: a}, memoryLimit: 1GiB", "", "`docker.mem_limit`"),
         ("docker: {image: a, environment: {A: b}}", "", "beside `docker`"),
