@@ -102,6 +102,7 @@ class TestThreeNodes:
             old.wait(20)
             old.start()
             settle(fleet)
+        fleet.wait_for_next_run()  # An orderly stop and return can fit between two runs.
         assert fleet.two_leaders_at() == []
         assert fleet.find_duplicates() == []
 
