@@ -430,8 +430,11 @@ def test_a_request_that_was_not_sent_is_repeated_and_leaves_no_doubt(play, error
         assert len(world.list_unfinished()) == (expected is None)
 
 
+CREDENTIAL = json.dumps({"apiVersion": "v1", "kind": "ExecCredential", "status": {"token": "unused"}})
+
+
 @only_real
-@pytest.mark.parametrize("user", [{}, {"exec": {"apiVersion": "v1", "command": "true"}}])
+@pytest.mark.parametrize("user", [{}, {"exec": {"apiVersion": "v1", "command": "echo", "args": [CREDENTIAL]}}])
 def test_an_untrusted_apiserver_leaves_no_doubt(play, user):
     @play
     async def _(world):
