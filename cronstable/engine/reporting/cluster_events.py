@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -15,13 +16,15 @@ from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Seconds, time_until_next_tick
-from cronstable.model.cluster_view import SPREAD, ClusterView
+from cronstable.model.cluster_view import SPREAD, ClusterView, PeerStatus
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, QuorumLoss
 
 LEADERLESS_AFTER: Final[Seconds] = 15.0
 """How long nobody may lead. An election takes less."""
+ROLLOUT_TIME: Final[Seconds] = 300.0
+"""How long a loss may last while a peer has other jobs. In each rollout, some nodes are outside the majority."""
 NEVER_JOINED: Final = "it has had no contact since its election started"
 WRITES_WAIT: Final = "writes to its state store wait in memory, and a restart can lose them"
 
@@ -38,7 +41,8 @@ class ClusterEvents:
 
     def __attrs_post_init__(self) -> None:
         self._is_noted = False  # the present loss is announced or held
-        self._is_held = False  # a loss waits for ``notify.minDuration``
+        self._is_held = False  # a loss waits for ``_min_duration``
+        self._is_in_rollout = False  # a peer had other jobs when the present loss began
         self._checks = 0  # in a row without a leader and without an event
         self._outage = Outage()
         self.is_failing = False
@@ -95,10 +99,23 @@ class ClusterEvents:
     def _note_loss(self, loss: QuorumLoss) -> None:
         """Announce a loss at once, or leave it to ``_check_outage`` if it must last first."""
         self._is_noted = True
-        self._is_held = self._loaded.config.min_problem_duration > 0
+        self._is_in_rollout = self._sees_other_jobs()
+        self._is_held = self._min_duration > 0
         if not self._is_held:
             self._outage.begin(self._host.clock.now().boot)
             self._reports.announce(loss)
+
+    def _sees_other_jobs(self) -> bool:
+        view = None
+        with suppress(Exception):  # The gate logs the failure of a plugin's view.
+            view = self._cluster.view()
+        peers = () if view is None else view.peers
+        return any(peer.status in (PeerStatus.SYNCING, PeerStatus.DRIFTED) for peer in peers)
+
+    @property
+    def _min_duration(self) -> Seconds:
+        configured = self._loaded.config.min_problem_duration
+        return max(configured, ROLLOUT_TIME) if self._is_in_rollout else configured
 
     def _check_outage(self, view: ClusterView | None, *, is_sound: bool) -> None:
         """Announce a held loss that has lasted, and the end of an announced one."""
@@ -108,7 +125,7 @@ class ClusterEvents:
             self._is_held = False
         if not (self._is_held or self._outage.is_open):
             return
-        if not self._outage.check(now.boot, is_failing=not is_sound, min_duration=loaded.config.min_problem_duration):
+        if not self._outage.check(now.boot, is_failing=not is_sound, min_duration=self._min_duration):
             return
         if self._outage.is_open:
             # The cause may have changed during the wait, so the message has the present one.

@@ -5,7 +5,7 @@ import pytest
 
 from cronstable.api import HealthChange, template_variables
 from tests.daemons import REPORT, virtual
-from tests.setups import SETUPS, Guide, OneMachine
+from tests.setups import SETUPS, GossipCluster, Guide, OneMachine
 
 NIGHTLY = {"name": "job", "command": "true", "schedule": "0 8 * * *"}
 
@@ -30,6 +30,19 @@ async def test_a_rolling_deployment_and_a_scale_down_send_no_problem(setup):
             await site.running_nodes[-1].stop()
         await anyio.sleep(330)
         assert list_problems(site) == []
+
+
+@virtual
+async def test_a_gossip_node_that_a_rollout_leaves_outside_the_majority_says_so_after_five_minutes():
+    async with GossipCluster(NIGHTLY, notify={**REPORT, "events": ["quorum_loss"]}).running() as site:
+        first, *_ = await site.start_all()
+        await site.wait_until(20)
+        site.jobs = [NIGHTLY | {"command": "edited"}]
+        await site.restart(first)
+        await anyio.sleep(290)
+        assert list_problems(site) == []
+        await anyio.sleep(40)
+        assert list_problems(site) == ["quorum_loss"]
 
 
 @virtual
