@@ -214,7 +214,7 @@ class LostWork:
     async def _read_store(self, runs: RunsSnapshot, read: list[OpenWork], work: OpenWork) -> None:
         """Close the work for which the store has a row or a run. Add ``work`` to ``read`` if the store has answered."""
         job = self._gate.jobs.get(work.job)
-        rows = await self._history_reader.read_rows(job, ROWS_KEPT) if job and runs.has_lists else None
+        rows = await self._history_reader.read_rows(job.name, ROWS_KEPT) if job and runs.has_lists else None
         if rows is not None:
             self._open.close(work.job, list_known(rows, (run.key for run in runs.listed.get(work.job, ()))))
             read.append(work)

@@ -99,7 +99,7 @@ class HistoryReader:
     ) -> KnownOccurrences | None:
         past = None
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
-            if not runs.has_lists or (rows := await self.read_rows(job, limit)) is None:
+            if not runs.has_lists or (rows := await self.read_rows(job.name, limit)) is None:
                 return None
             # The first row shows how far back the read reaches. It may not have the lowest time, because a clock that
             # was behind can have dated later rows.
@@ -124,12 +124,12 @@ class HistoryReader:
                     break
         return past
 
-    async def read_rows(self, job: Job, limit: int) -> list[RunRecord] | None:
+    async def read_rows(self, job: str, limit: int) -> list[RunRecord] | None:
         """Return the job's newest stored rows, or None if the store did not answer."""
-        stored = await self._state.read(make_stream_name("runs", job.name), limit=limit)
+        stored = await self._state.read(make_stream_name("runs", job), limit=limit)
         if stored is None:
             return None
-        rows = (decode_run(job.name, data) for data in stored)
+        rows = (decode_run(job, data) for data in stored)
         return [row for row in rows if row is not None]
 
     def may_be_cut(self, rows: Sequence[RunRecord], limit: int) -> bool:

@@ -131,12 +131,12 @@ class SavedWaits:
     async def _read(self, rows: dict[str, Sequence[RunRecord]], name: str) -> None:
         """Put the job's newest rows into ``rows``. This waits until the store answers."""
         job = self._gate.jobs.get(name)
-        if job is None:
-            rows[name] = ()
-            return
-        while (found := await self._history_reader.read_rows(job, HISTORY_LENGTH)) is None:
+        while (found := await self._history_reader.read_rows(name, HISTORY_LENGTH)) is None:
             await self._clock.sleep(RETRY_DELAY)
-        rows[name] = [row for row in found if self._history_reader.is_own(job, row)]
+        if job is None:  # A wait that has ended during an outage is still stored, although the reserve had its row.
+            rows[name] = [row for row in found if row.node in (None, self._loaded.node)]
+        else:
+            rows[name] = [row for row in found if self._history_reader.is_own(job, row)]
 
     def _note_dropped(self, wait: StoredWait, forgot_until: EpochSeconds, refusal: Decision | None) -> None:
         """Note a wait whose job is gone, unless another daemon may have started it."""

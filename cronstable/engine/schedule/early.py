@@ -140,7 +140,7 @@ class EarlyStarts(RunObserver):
         """Mark the job's future times that have a stored row. Read more rows only if the first read may lack some."""
         job = self._gate.jobs.get(name)
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
-            if job is None or not (rows := await self._history_reader.read_rows(job, limit)):
+            if job is None or not (rows := await self._history_reader.read_rows(job.name, limit)):
                 break
             self._mark(job, rows)
             now = self._get_position()

@@ -371,6 +371,7 @@ async def test_an_older_success_does_not_stand_in_for_a_result_that_is_lost():
         await flow.wait_until(50)
         node.state_down = True
         await flow.wait_until(150)
+        flow.disks[node.name].clear()  # The node's copy has the row.
         node = await replace_node(flow, node, "kill")
         await flow.wait_until(300)
         assert [row.missed for row in node.get_rows("report")] == [True]
