@@ -6,11 +6,14 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Refused, Topology
+from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Refused, Seconds, Topology
 from cronstable_builtin.answers.actions import StartWarningJson
 from cronstable_builtin.answers.refusals import Code, Values
 from cronstable_builtin.web.endpoints.start_request import wants_refusal
 from cronstable_builtin.web.server.routes import Query
+
+NEWS_DELAY: Final[Seconds] = 1.0
+"""The time in which the other nodes learn that a run has ended."""
 
 ON_OVERLAP: Final = Query(
     "onOverlap",
@@ -31,6 +34,11 @@ async def check_overlap(host: Host, request: web.Request) -> tuple[StartWarningJ
         return {}, None
     await runs.refresh()
     found = runs.get_job(job)
+    if refuses and any(node != snapshot.node_name for node, _ in found.running):
+        # The caller may just have seen that run end, on its own node.
+        await host.clock.sleep(NEWS_DELAY)
+        await runs.refresh()
+        found = runs.get_job(job)
     if others := [(node, run) for node, run in found.running if node != snapshot.node_name]:
         nodes = sorted({node for node, _ in others})
         _, oldest = others[0]

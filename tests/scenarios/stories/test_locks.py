@@ -54,6 +54,19 @@ async def test_a_follower_refuses_a_start_beside_the_run_of_the_leader(setup, po
         assert len(site.starts) == 2
 
 
+@pytest.mark.parametrize("setup", [Guide, GossipCluster])
+@virtual
+async def test_a_follower_takes_a_start_right_after_the_run_of_the_leader(setup):
+    async with make_site(setup, FORBID, lasts=60).running() as site:
+        leader, follower = await start_nodes(site)
+        await site.wait_until(1)
+        assert (await type_in(follower, "run job")).code == 1
+        assert (await type_in(leader, "cancel job")).code == 0
+        assert (await type_in(follower, "run job")).code == 0
+        await anyio.sleep(1)
+        assert [start.node for start in site.starts] == [leader.name, follower.name]
+
+
 @virtual
 async def test_a_repeated_delivery_to_another_node_gets_the_run_that_it_has_started():
     async with make_site(Guide, FORBID, lasts=60).running() as site:

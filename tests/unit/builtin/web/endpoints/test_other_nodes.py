@@ -55,7 +55,8 @@ class OtherNode:
 
 
 @pytest.fixture
-def invoke(host, port):
+def invoke(host, port, monkeypatch):
+    monkeypatch.setattr("cronstable_builtin.web.endpoints.overlap.NEWS_DELAY", 0)  # The host's clock stands still.
     host.set(cluster_runs=OtherNode(host), cluster_configured=True, election_configured=True)
 
     async def run(command, *arguments, answer=None):
