@@ -222,6 +222,7 @@ class LibraryTransport:
             return
         if status == UNAUTHORIZED:
             self._doubted = used
+            await self._client.refresh()  # A changed file does not wait for the pause between two logins.
             await self._log_in()
         else:
             self._doubted, self._login_pause = None, FIRST_LOGIN_PAUSE
