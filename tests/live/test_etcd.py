@@ -93,7 +93,7 @@ def test_a_full_etcd_and_a_shutdown_are_explained(make_fleet, etcd):
         wait_until(lambda: "store failed: " in invoke(why_command, node, "tick"), 60, "a skip with the store's error")
         wait_until(lambda: "space exceeded" in invoke(status_command, node), 30, "the error in status")
         assert "Now on this node: the cluster's store fails" in invoke(why_command, node, "tick")
-        assert [row["reason"] for row in node.cluster()["conditions"]] == ["cluster-store"]
+        assert [row["reason"] for row in node.cluster()["conditions"]] == ["cluster-store", "pause-warning"]
         assert "work again" not in node.log.read_text()
     finally:
         set_alarm("DEACTIVATE")

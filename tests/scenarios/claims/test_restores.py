@@ -197,18 +197,22 @@ async def test_listed_work_without_a_claim_starts_once(listed, way):
 
 
 @pytest.mark.parametrize("lost_at", [5, -10], ids=["after-the-start", "before-the-start"])
+@pytest.mark.parametrize("has_copy", [False, True], ids=["no-copy", "copy"])
 @virtual
-async def test_a_restarted_node_doubts_its_own_runs_around_the_loss(lost_at):
+async def test_a_restarted_node_doubts_its_own_runs_around_the_loss_unless_its_copy_has_them(lost_at, has_copy):
     async with Company(job("invoice", NIGHTLY, clusterPolicy="EveryNode", **STEP)).running() as site:
         await site.start_all()
         dump = await site.dump(30)
         await site.lose_database(NIGHT + lost_at, "running")
         await site.lose_database(NIGHT + 30, "killed")
+        for disk in () if has_copy else site.disks.values():
+            (copy,) = (key for key in disk if key.startswith("cronstable-"))
+            del disk[copy]
         await site.restore(dump, NIGHT + 60, "killed", "b")
         await site.wait_until(2 * NIGHT + 30)
         assert site.count("invoice") == dict.fromkeys(range(3), 2)
         assert [message.event for message in site.messages] == ["store_rollback"]
-        assert await site.judge("invoice") == "undone"
+        assert await site.judge("invoice") == ("ok" if has_copy else "undone")
 
 
 @virtual
