@@ -13,11 +13,9 @@ from dataclasses import dataclass
 from datetime import date
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
-
-T = TypeVar("T")
 
 
 class MeasurementFailed(Exception):
@@ -62,7 +60,7 @@ def write_config(path: Path, sections: Mapping[str, object], active: list[str], 
             file.write(format_job(f"idle-{i}", ["true"], f"{i % 60} {i // 60 % 24} {i // 1440 % 28 + 1} {month} *"))
 
 
-def wait_for(probe: Callable[[], T | None], what: str, timeout: float) -> T:
+def wait_for[T](probe: Callable[[], T | None], what: str, timeout: float) -> T:
     """Poll until ``probe`` returns a true value, and return it."""
     deadline = time.monotonic() + timeout
     while not (result := probe()):
@@ -105,7 +103,7 @@ class Daemon:
                 connection.request("GET", path)
                 response = connection.getresponse()
                 return response.read() if response.status == 200 else None
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return None
 
     def read_cluster(self) -> dict[str, Any]:

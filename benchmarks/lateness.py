@@ -237,7 +237,7 @@ def _is_ready(web: Path) -> bool:
         connection.sock.connect(str(web))
         connection.request("GET", "/readyz")
         return connection.getresponse().status == 200
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
     finally:
         connection.close()

@@ -187,7 +187,7 @@ def check_service_config(old: Path, new: Path) -> None:
     validate = ("--validate-config", "-c", str(SERVICE_CONFIG))
     try:
         run(old / "bin/cronstable", *validate, remedy="")
-    except (Failure, OSError):
+    except Failure, OSError:
         return  # There is no configuration, or it needs the service's variables.
     run(new / "bin/cronstable", *validate, remedy=f"the new version refuses {SERVICE_CONFIG}; correct it or PLUGINS")
 

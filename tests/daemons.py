@@ -86,7 +86,7 @@ class Process:
     the start. ``spawning`` is how long the spawn takes, and ``refusal`` makes it fail.
     """
 
-    machine: "Node"
+    machine: Node
     pid: int
     env: dict
     when: float

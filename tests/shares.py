@@ -32,7 +32,7 @@ class Share:
                 try:
                     fcntl.fcntl(fd, fcntl.F_SETSIG, signal.SIGURG)  # The default signal would end the tests.
                     fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-                except (AttributeError, OSError):
+                except AttributeError, OSError:
                     pytest.skip("needs Linux's file leases")
             yield
         finally:

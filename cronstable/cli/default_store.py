@@ -81,7 +81,7 @@ def read_owners(state: StateConfig) -> dict[str, Owner]:
     for file in sorted(_get_directory(state).glob(f"*{_SUFFIX}")):
         try:
             owners[file.stem] = msgspec.json.decode(file.read_bytes(), type=Owner)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             owners[file.stem] = Owner()
     return owners
 

@@ -36,10 +36,10 @@ class _Parser(argparse.ArgumentParser):
         self.print_usage(sys.stderr)
         self.exit(USAGE, f"cronstable: {message}\n")
 
-    def format_help(self) -> str:
+    def format_help(self, formatter: argparse.HelpFormatter | None = None) -> str:
         """Add the subcommands. Listing them imports the plugins, so it waits until the help is asked for."""
         return (
-            f"{super().format_help()}\n{_format_commands()}\n\nEach command has its own --help.\n"
+            f"{super().format_help(formatter)}\n{_format_commands()}\n\nEach command has its own --help.\n"
             "exit codes: 0 success, 1 invalid configuration or failure, 2 wrong usage\n"
         )
 

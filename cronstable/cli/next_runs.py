@@ -11,7 +11,7 @@ from collections.abc import Callable
 from datetime import UTC, tzinfo
 from functools import partial
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 import click
 from msgspec import Struct
@@ -55,7 +55,7 @@ class OccurrenceQuery(Struct, frozen=True):
     display_zone: tzinfo | None
 
 
-JobLookup: TypeAlias = Callable[[str, OccurrenceQuery, str], Preview]
+type JobLookup = Callable[[str, OccurrenceQuery, str], Preview]
 """Previews the job with the given name. The last argument ends the message if no job has a similar name."""
 
 count_option: Final = click.option(

@@ -221,7 +221,7 @@ def format_error(error: ScheduleError) -> str:
 def parse_zone(name: str) -> tzinfo:
     try:
         return timezone(timedelta(0), name) if name in UTC_NAMES else ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         # The exception depends on whether the name is unknown, malformed, a directory or unreadable.
         raise click.ClickException(f"unknown timezone {name!r} (hint: a name such as Europe/Berlin or UTC)") from None
 

@@ -22,7 +22,7 @@ class SectionRecord:
     def read(self) -> Set[str] | None:
         try:
             return msgspec.json.decode(self._files.read(_KEY), type=frozenset[str])
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
 
     def write(self, sections: Set[str]) -> None:

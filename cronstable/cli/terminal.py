@@ -7,7 +7,7 @@ import re
 import sys
 from collections.abc import Container, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import click
 from msgspec import Struct
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from rich.console import Console
     from rich.text import Text
 
-Moment: TypeAlias = "Json | datetime"
+type Moment = Json | datetime
 """A timestamp of the API, a Unix time, or a datetime."""
 
 _COMMAND_OR_TIME: Final = re.compile(

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from array import array
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import yaml
 from msgspec import Struct, field
@@ -51,7 +51,7 @@ class Seq(list[Json]):
     at: int
 
 
-Node: TypeAlias = "str | Map | Seq"
+type Node = str | Map | Seq
 
 
 class YamlDocument(Struct):

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, tzinfo
 from types import MappingProxyType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct, field
 
@@ -34,7 +34,7 @@ from cronstable.system.text_files import read_leniently
 _FIELD_BY_KEY: Final = {name: key.field for name, key in JOB_KEYS.items() if key.field is not None}
 _THRESHOLDS: Final = ("maxTimeSinceSuccessSeconds", "lateAfterSeconds", "maxRuntimeSeconds", "minRuntimeSeconds")
 
-_Pairs: TypeAlias = tuple[tuple[str, str], ...]
+type _Pairs = tuple[tuple[str, str], ...]
 
 
 def digest(keys: Mapping[str, Json]) -> bytes:

@@ -6,7 +6,7 @@ Calendar sources and admission rules are not listed, because each load calls the
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -20,7 +20,7 @@ from cronstable.model.job import Job
 from cronstable.plugin.hints import REPORTING_KEYS
 from cronstable.plugin.manager import Plugins, Provided
 
-_Keys: TypeAlias = Iterator[tuple[Provided[Any], KeyPath]]
+type _Keys = Iterator[tuple[Provided[Any], KeyPath]]
 """Features, each with the path of the key that selects it."""
 
 

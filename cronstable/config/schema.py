@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct, field
 
@@ -27,7 +27,7 @@ _MASK_SCHEMA: Final[JsonSchema] = {
     "examples": [False],
 }
 
-Schema: TypeAlias = dict[str, Any]
+type Schema = dict[str, Any]
 
 
 class _PathNode(Struct):

@@ -11,7 +11,7 @@ import hashlib
 import os
 import stat
 from collections.abc import Iterable, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -38,7 +38,7 @@ class FileState(Struct, frozen=True):
         return self.error in (errno.ENOENT, errno.ENOTDIR) or (self.error is None and not self.stamp)
 
 
-FileSnapshot: TypeAlias = Mapping[str, FileState]
+type FileSnapshot = Mapping[str, FileState]
 """The state of each watched path. Two snapshots are equal if nothing changed between them."""
 
 

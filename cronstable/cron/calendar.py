@@ -9,13 +9,13 @@ from __future__ import annotations
 from calendar import isleap
 from datetime import date
 from functools import lru_cache
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from msgspec import Struct
 
 from cronstable.cron.fields import FIRST_YEAR, FieldValues, parse_field
 
-DayMatch: TypeAlias = Literal["any", "all"]
+type DayMatch = Literal["any", "all"]
 """How the day columns combine. ``any``: one match is enough, unless a column starts with ``*``. ``all``: both."""
 
 _EPOCH_ORDINAL = date(1970, 1, 1).toordinal()
@@ -198,8 +198,8 @@ def _compile_days(dom_text: str, dow_text: str, day_match: DayMatch) -> tuple[in
     dom, dow = parse_field("day of month", dom_text), parse_field("day of week", dow_text)
     by_date, by_weekday = _compile_dates(dom), _compile_weekdays(dow)
     if day_match == "all" or dom.star or dow.star:
-        return tuple(map(int.__and__, by_date, by_weekday))
-    return tuple(map(int.__or__, by_date, by_weekday))
+        return tuple(map(int.__and__, by_date, by_weekday, strict=True))
+    return tuple(map(int.__or__, by_date, by_weekday, strict=True))
 
 
 @lru_cache(maxsize=1024)

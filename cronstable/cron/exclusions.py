@@ -7,14 +7,14 @@ from bisect import bisect_right
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, tzinfo
-from typing import Final, TypeAlias
+from typing import Final
 
 from cronstable.cron.clock_changes import find_reached_wall, to_instant, to_wall
 
 UNREAD_HORIZON: Final = date(1970, 1, 1)
 """The horizon of a calendar whose file has never answered. Any day may be excluded, so none counts as free."""
 
-_Edges: TypeAlias = tuple[int, ...]
+type _Edges = tuple[int, ...]
 """Ordered ranges that do not touch, as start, end, start, end and so on. An end is not part of its range."""
 
 

@@ -11,11 +11,11 @@ from __future__ import annotations
 import hashlib
 import re
 from functools import lru_cache
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from msgspec import Struct
 
-ColumnName: TypeAlias = Literal["second", "minute", "hour", "day of month", "month", "day of week", "year"]
+type ColumnName = Literal["second", "minute", "hour", "day of month", "month", "day of week", "year"]
 """The name of a column, as shown in messages."""
 
 COLUMNS: tuple[ColumnName, ...] = ("second", "minute", "hour", "day of month", "month", "day of week", "year")

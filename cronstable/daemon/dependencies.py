@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from typing import Literal, Protocol, TypeAlias
+from typing import Literal, Protocol
 
 from msgspec import Struct
 
@@ -24,7 +24,7 @@ from cronstable.process.spawn import Spawner
 from cronstable.process.standard_stream import StandardStream
 from cronstable.system.console import Console
 
-Phase: TypeAlias = Literal["starting", "ready", "reloading", "stopping"]
+type Phase = Literal["starting", "ready", "reloading", "stopping"]
 
 
 class Supervisor(Protocol):

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
-Step: TypeAlias = Callable[[], Coroutine[object, object, object]]
+type Step = Callable[[], Coroutine[object, object, object]]
 
 
 class Phases(Struct, frozen=True, kw_only=True):

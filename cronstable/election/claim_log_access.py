@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 import anyio
 
@@ -14,7 +14,6 @@ from cronstable.plugin.contract.lease_store import ClaimLog, StartKeys
 if TYPE_CHECKING:
     from cronstable.plugin.contract.host import Host
 
-T = TypeVar("T")
 
 LOG_INTERVAL: Seconds = 60.0
 """Seconds between warnings that the claim log is unreachable while the lease still works."""
@@ -111,7 +110,7 @@ class FencedClaimLog:
     async def stand_down(self, seconds: Seconds) -> None:
         await self._holder.stand_down(seconds)
 
-    async def _call(self, action: str, call: Callable[[], Awaitable[T]]) -> tuple[T] | None:
+    async def _call[T](self, action: str, call: Callable[[], Awaitable[T]]) -> tuple[T] | None:
         """Return the result of ``call`` in a tuple, or None if it fails or times out. ``action`` names it in logs."""
         reason = f"no answer within {self._op_timeout:g} s"
         with anyio.move_on_after(self._op_timeout):

@@ -6,7 +6,7 @@ import itertools
 import logging
 import math
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, TypeAlias, assert_never
+from typing import TYPE_CHECKING, assert_never
 
 import anyio
 from msgspec import structs
@@ -60,7 +60,7 @@ from cronstable.system.connection import redact_urls
 if TYPE_CHECKING:
     from cronstable.plugin.contract.host import Host
 
-LeaseField: TypeAlias = "tuple[str, str | int | None]"
+type LeaseField = tuple[str, str | int | None]
 
 SHORTEST_WAIT: Seconds = 0.001
 """Minimum seconds to sleep, which prevents a busy loop."""

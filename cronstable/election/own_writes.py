@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, Final, Protocol, runtime_checkable
 
 import anyio
 
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from cronstable.plugin.contract.host import Host
     from cronstable.system.node_lock import NodeLock
 
-T = TypeVar("T")
 
 LANE: Final = "node-lock"
 """A lane with one thread, so that the calls never overlap."""
@@ -66,7 +65,7 @@ class OwnWrites:
             with anyio.CancelScope(shield=True):
                 await self._call(self._lock.remove, REMOVE_TIMEOUT)
 
-    async def _call(self, call: Callable[[], T], timeout: Seconds) -> T | None:
+    async def _call[T](self, call: Callable[[], T], timeout: Seconds) -> T | None:
         try:
             return await self._host.threads.run(call, timeout=timeout, lane=LANE)
         except OSError as error:

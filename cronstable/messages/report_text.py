@@ -6,7 +6,7 @@ import re
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo
-from typing import Final, TypeAlias
+from typing import Final
 
 from cronstable.model.account import Series, is_dropped, judge_row
 from cronstable.model.account.series import MAY_BE_DONE
@@ -50,7 +50,7 @@ _QUOTED: Final = re.compile(
 )
 _PIPE: Final = re.compile(r"(?<![|>])\|(?!\|)")
 
-_Line: TypeAlias = tuple[str, str]
+type _Line = tuple[str, str]
 """A label and its text. A line without text is left out."""
 
 

@@ -32,6 +32,6 @@ def parse_retry_after(headers: Mapping[str, str], now: float) -> Seconds | None:
 def _parse_date(text: str) -> float | None:
     try:
         date = parsedate_to_datetime(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return date.replace(tzinfo=date.tzinfo or UTC).timestamp()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Final, Protocol
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Verdict
@@ -26,7 +26,7 @@ GROUP_SHARE: Final = 8
 MAX_REASON_LENGTH: Final = 300
 """The most characters of a rule's reason that the host keeps."""
 
-ParentOccurrence: TypeAlias = tuple[str, EpochSeconds]
+type ParentOccurrence = tuple[str, EpochSeconds]
 """The name and a scheduled time of a parent."""
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, Protocol
 
-Seconds: TypeAlias = float
+Seconds = float
 """A duration in seconds."""
 
-EpochSeconds: TypeAlias = int
+EpochSeconds = int
 """A scheduled time in whole seconds since the Unix epoch."""
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -14,7 +13,7 @@ from cronstable.model.cluster_view import ClusterView
 from cronstable.model.job import Job
 from cronstable.model.policies import ClusterPolicy, OnMissed
 
-SeriesByJob: TypeAlias = Mapping[str, Mapping[str | None, Sequence[Series]]]
+type SeriesByJob = Mapping[str, Mapping[str | None, Sequence[Series]]]
 """Series by job and node. The node is None unless each node runs the job for itself."""
 
 

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
-from typing import Final, TypeAlias
+from typing import Final
 
 from cronstable.model.job import Job
 from cronstable.model.redaction import is_secret_variable
@@ -24,7 +24,7 @@ from cronstable.model.runs import RunRecord, is_skipped_start
 
 KEYS_PER_NAME: Final = 8
 
-KeyHistory: TypeAlias = tuple[tuple[float, str], ...]
+type KeyHistory = tuple[tuple[float, str], ...]
 """The line keys that a name has had, oldest first, each with the wall time at which it was loaded."""
 
 

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, StrEnum, auto
 from types import MappingProxyType
-from typing import Final, Self, TypeAlias
+from typing import Final, Self
 
 from cronstable.model.clock import EpochSeconds, Seconds
 
-Evidence: TypeAlias = Mapping[str, "str | int | float | bool | None"]
+type Evidence = Mapping[str, "str | int | float | bool | None"]
 
 
 class Verdict(StrEnum):
@@ -256,7 +256,7 @@ def _may_replace(old: DecisionRecord, new: DecisionRecord) -> bool:
     return old.provisional or starts_after_all or (is_settled and not new.provisional) or new.rerun > old.rerun
 
 
-_Key: TypeAlias = tuple[str, EpochSeconds | None, int]
+type _Key = tuple[str, EpochSeconds | None, int]
 """(job, scheduled time, serial number). The serial number distinguishes records without a scheduled time."""
 
 

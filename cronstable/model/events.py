@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from cronstable.model.decision import DecisionRecord
 from cronstable.model.runs import LiveRun, RunRecord
@@ -81,4 +80,4 @@ class UndeliveredReport:
         return f"the {self.event} report{of_job} could not be delivered by {self.reporter}{again}: {self.error}"
 
 
-Event: TypeAlias = RunStarted | RunFinished | Decided | LeaderChanged | QuorumChanged | Reloaded
+Event = RunStarted | RunFinished | Decided | LeaderChanged | QuorumChanged | Reloaded

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import Enum, StrEnum, auto
-from typing import TypeAlias
 
 from msgspec import Struct
 
-KeyPath: TypeAlias = tuple[str | int, ...]
+KeyPath = tuple[str | int, ...]
 """The path to a value in a document: ``("jobs", 1, "schedule")`` means ``jobs[1].schedule``."""
 
 

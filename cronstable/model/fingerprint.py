@@ -13,7 +13,6 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from datetime import tzinfo
 from types import MappingProxyType
-from typing import TypeAlias
 
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule_text
@@ -25,7 +24,7 @@ from cronstable.model.policies import RETRY_DEFAULTS
 SCHEME = "v1"
 REDACTED = "<redacted>"
 
-EnvNames: TypeAlias = Callable[[Job], Iterable[str]]
+type EnvNames = Callable[[Job], Iterable[str]]
 """A function that returns the variable names in a job's ``env_file``."""
 
 REPORTER_DEFAULTS: Mapping[str, Mapping[str, Json]] = MappingProxyType(

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from cronstable.model.account import Series
 from cronstable.model.clock import Seconds
 from cronstable.model.repairs import Repair, RepairEntry
 from cronstable.model.runs import Outcome
 
-JobEvent: TypeAlias = Literal["onFailure", "onPermanentFailure", "onSuccess", "onLate"]
+JobEvent = Literal["onFailure", "onPermanentFailure", "onSuccess", "onLate"]
 """The name of a job hook, as written in the configuration."""
 FAILURE_EVENTS: Final[tuple[JobEvent, ...]] = ("onFailure", "onPermanentFailure")
 PROBLEM_EVENTS: Final[tuple[JobEvent, ...]] = (*FAILURE_EVENTS, "onLate")

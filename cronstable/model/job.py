@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from types import MappingProxyType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from cronstable.cron.expression import Schedule
 from cronstable.model.job_keys import JOB_KEYS, JobKey
@@ -22,7 +22,7 @@ from cronstable.model.policies import (
     read_retry_policy,
 )
 
-Json: TypeAlias = "None | bool | int | float | str | list[Json] | dict[str, Json]"
+type Json = None | bool | int | float | str | list[Json] | dict[str, Json]
 """Any JSON value, such as a part of a validated configuration."""
 
 MASK: Final = "[redacted]"

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from enum import Enum, StrEnum, auto
 from functools import partial
 from types import MappingProxyType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -19,7 +19,7 @@ from cronstable.cron.lengths import SECONDS_FORMAT
 from cronstable.cron.schema import SCHEDULE_ITEM
 from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, FailsWhen, OnLeaseLost, OnMissed
 
-_Schema: TypeAlias = Mapping[str, Any]
+type _Schema = Mapping[str, Any]
 
 
 class InId(Enum):

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
-from typing import TypeAlias
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.crontab_lines import CrontabLines
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
 
-Moves: TypeAlias = Mapping[str, str | None]
+type Moves = Mapping[str, str | None]
 """The names whose rows may have another owner now. Each has the present name of the job that had it, if any."""
 
 

@@ -10,7 +10,7 @@ import math
 import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import JobOptions, get_alert_policy
@@ -26,7 +26,7 @@ _WRONG: Final = FAILED | {RowKind.MISSED}
 REPAIRS_KEPT: Final = 20
 """How many rows of one kind for ever older times are kept, besides the one for the newest time."""
 
-_Work: TypeAlias = tuple[EpochSeconds | None, Params]
+type _Work = tuple[EpochSeconds | None, Params]
 """The last time and the parameters of a row. All manual runs without a time stand for the same work."""
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from cronstable.model.clock import Seconds
 
@@ -144,7 +143,7 @@ class Unreadable:
     detail: str
 
 
-Observation: TypeAlias = Held | Seen | Vacant | Unreadable
+Observation = Held | Seen | Vacant | Unreadable
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,7 +195,7 @@ class Span:
     at: float | None = None
 
 
-Appended: TypeAlias = Won | Taken | Fenced | Full | Unknown
+Appended = Won | Taken | Fenced | Full | Unknown
 
 
 def may_be_record(data: bytes) -> bool:
@@ -206,6 +205,6 @@ def may_be_record(data: bytes) -> bool:
     """
     try:
         document = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return isinstance(document, dict) and "v" in document

@@ -9,9 +9,9 @@ from __future__ import annotations
 import ast
 import re
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
-_Values: TypeAlias = dict[str, str | int | list[str]]
+type _Values = dict[str, str | int | list[str]]
 
 # -- refusals ---------------------------------------------------------------------------------------------------------
 

@@ -6,12 +6,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
-from typing import TypeAlias
 
 from cronstable.model.cluster_facts import ClusterFacts
 from cronstable.model.repairs import Repair, RepairEntry
 
-_Links: TypeAlias = Mapping[str, Sequence[str]]
+type _Links = Mapping[str, Sequence[str]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -65,7 +65,7 @@ class RepairEntry:
     repair: Repair
 
 
-_ListEntries: TypeAlias = Callable[[str, str | None], Sequence[RepairEntry]]
+type _ListEntries = Callable[[str, str | None], Sequence[RepairEntry]]
 """Returns the entries of a job and a node, oldest first."""
 
 

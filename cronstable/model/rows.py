@@ -5,7 +5,7 @@ In each function, ``at`` is the wall time of the row, its ``finished_at``. The s
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
@@ -13,7 +13,7 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 BY_EDIT: Final = "an edit of the configuration"
 
-Edit: TypeAlias = Literal["disabled", "edited", "removed"]
+type Edit = Literal["disabled", "edited", "removed"]
 """What has happened to a job whose alert ends. An edited job has lost only the reporters of that alert."""
 
 

@@ -6,7 +6,6 @@ import re
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import TypeAlias
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import OVERLAP_SKIPS, REASON_KINDS, Reason, ReasonKind
@@ -36,7 +35,7 @@ _CUT_REASONS = (
 )
 """The markers in shortened lines. The second one is in the logs of 2.4."""
 
-Params: TypeAlias = tuple[tuple[str, str], ...]
+type Params = tuple[tuple[str, str], ...]
 """The names and values of parameters, sorted by name. A ``RunKey`` has those that differ from the job's defaults."""
 
 
@@ -323,7 +322,7 @@ class Line:
         return next((reason for marker, reason in _CUT_REASONS if re.search(marker, self.text)), None)
 
 
-RowId: TypeAlias = tuple[str, float | None, str | None, str | None]
+type RowId = tuple[str, float | None, str | None, str | None]
 """(run id, time, skip reason, node). A run needs only its id."""
 
 

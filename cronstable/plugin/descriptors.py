@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Any, TypeAlias
+from typing import Any
 
 from cronstable.model.finding import Problem
 from cronstable.model.job import JobOptions, Json
@@ -19,10 +19,10 @@ Plugins require ``cronstable>=2.0,<3``, so that pip cannot choose that package a
 
 IMPORT_PREFIX = "import "
 
-JsonSchema: TypeAlias = Mapping[str, Any]
+JsonSchema = Mapping[str, Any]
 """A JSON Schema (draft 2020-12) as plain data."""
 
-Section: TypeAlias = Mapping[str, Json]
+Section = Mapping[str, Json]
 """A validated configuration section, with variables interpolated and schema defaults filled in."""
 
 
@@ -272,7 +272,7 @@ class CliCommand:
     api: tuple[int, int] = API_VERSION
 
 
-Descriptor: TypeAlias = (
+Descriptor = (
     ElectionBackend
     | StateStoreBackend
     | NotifierBackend

@@ -62,7 +62,7 @@ def _format_image_build(plugin: str, environment: str) -> str | None:
     try:
         with open(os.path.join(environment, _IMAGE_ARGUMENTS), encoding="utf-8") as file:
             arguments = {name: value.strip() for name, _, value in (line.partition("=") for line in file)}
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     names = [*arguments.get("PLUGINS", "").replace(",", " ").split(), plugin.removeprefix("cronstable-")]
     extras = ["--build-arg", f"EXTRAS={arguments['EXTRAS']}"] if arguments.get("EXTRAS") else []
@@ -94,7 +94,7 @@ def _find_source(plugin: str, wheel: str, host: Distribution) -> str | None:
         if "vcs_info" in origin:
             return f"git+{origin['url']}@{origin['vcs_info']['commit_id']}#subdirectory=plugins/{plugin}"
         url = urlsplit(origin["url"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
     path = unquote(url.path)
     is_checkout = "dir_info" in origin

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from importlib.metadata import distributions
 from types import MappingProxyType, ModuleType
-from typing import Generic, TextIO, TypeVar
+from typing import TextIO
 
 import msgspec
 import pluggy
@@ -47,13 +47,11 @@ from cronstable.plugin.validators import ARGUMENT_BY_HOOK, Validators, iterate_r
 
 __all__ = ["KEY", "PluginHealth", "PluginInfo", "Plugins", "Provided", "load_factory", "load_plugins"]
 
-T = TypeVar("T")
-D = TypeVar("D", bound=Descriptor)
 
 TRACE_VARIABLE = "CRONSTABLE_TRACE_PLUGINS"
 
 
-class Provided(Struct, Generic[T], frozen=True):
+class Provided[T](Struct, frozen=True):
     """A descriptor and the plugin that yielded it."""
 
     descriptor: T
@@ -171,7 +169,7 @@ def load_plugins(
     return msgspec.structs.replace(_build_catalogue(loaded, disabled), overridden=overridden)
 
 
-def load_factory(target: str, provided: Provided[T]) -> Callable[..., object]:
+def load_factory[T](target: str, provided: Provided[T]) -> Callable[..., object]:
     """Import the callable named ``"module:attribute"``. On failure, raise a ``FactoryError`` naming the plugin."""
     module, _, attributes = target.partition(":")
     try:
@@ -292,7 +290,7 @@ def _call_hook(hook: str, implementation: pluggy.HookImpl, loaded: LoadedPlugin)
             raise PluginError(f"{kind} {identify_feature(descriptor).name}: {error}") from error
 
 
-def _index_by_name(loaded: list[LoadedPlugin], cls: type[D]) -> Mapping[str, Provided[D]]:
+def _index_by_name[D: Descriptor](loaded: list[LoadedPlugin], cls: type[D]) -> Mapping[str, Provided[D]]:
     provided: dict[str, Provided[D]] = {}
     for entry in loaded:
         for descriptor in entry.descriptors:

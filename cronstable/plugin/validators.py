@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from contextlib import contextmanager
 from copy import copy
 from types import SimpleNamespace
-from typing import Final, TypeAlias, cast
+from typing import Final, cast
 
 import pluggy
 
@@ -22,9 +22,9 @@ from cronstable.plugin.hookspecs import CHECK_CONFIG, CHECK_JOBS, PROJECT, hooki
 ARGUMENT_BY_HOOK: Final = {CHECK_CONFIG: "config", CHECK_JOBS: "jobs"}
 """The hooks of validators, each with the name of its required argument."""
 
-_Results: TypeAlias = list[list[Problem]]
+type _Results = list[list[Problem]]
 """The result of a hook call: one list for each validator."""
-_OnFailure: TypeAlias = Callable[[PluginInfo, BaseException], None]
+type _OnFailure = Callable[[PluginInfo, BaseException], None]
 
 
 class Validators:

@@ -65,7 +65,7 @@ def _list_blocked_threads(pid: int, stream: str) -> list[Path] | None:
                 return [thread for thread in Path(f"/proc/{pid}/task").iterdir() if _may_sleep_in(thread, waits)]
         except PermissionError:
             return None
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
     return []
 

@@ -99,7 +99,7 @@ class _Channel:
         self._socket.setblocking(False)
         # The helper inherits this limit. The kernel would close a pipe that arrives beyond it.
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        self._room = MAX_PIPES if limit == resource.RLIM_INFINITY else min(MAX_PIPES, limit - RESERVED_DESCRIPTORS)
+        self._room = min(MAX_PIPES, limit - RESERVED_DESCRIPTORS)
         self._loop = asyncio.get_running_loop()
         # The helper never writes, so the socket becomes readable only when the helper exits.
         self._loop.add_reader(self._socket, self.close)

@@ -53,7 +53,7 @@ class ExecPaths:
             try:
                 if (interpreter := _read_interpreter(path)) is None:
                     return None
-            except (OSError, ValueError, OverflowError, struct.error):
+            except OSError, ValueError, OverflowError, struct.error:
                 return path
             program = os.fsdecode(interpreter)
         return program
@@ -101,7 +101,7 @@ def _read_interpreter(path: str) -> bytes | None:
     """Return the program in a script's first line or a binary's loader. Return None if the kernel opens no other."""
     try:
         mode = os.stat(path).st_mode
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None  # The start fails with the same error.
     if not stat.S_ISREG(mode) or not mode & 0o111:
         return None

@@ -59,7 +59,7 @@ class ProcTable:
                 return None
             if self._boot_id is None:
                 self._boot_id = Path(self._root, "sys/kernel/random/boot_id").read_text("ascii", "replace").strip()
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             return None
         except OSError:
             return "" if Path(self._root, str(pid)).is_dir() else None

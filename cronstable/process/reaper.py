@@ -39,7 +39,7 @@ def must_reap() -> bool:
 
         flag = ctypes.c_int(0)
         answer: int = ctypes.CDLL(None).prctl(_PR_GET_CHILD_SUBREAPER, ctypes.byref(flag), 0, 0, 0)
-    except (ImportError, OSError, AttributeError):
+    except ImportError, OSError, AttributeError:
         return True
     return answer == 0 and flag.value != 0
 

@@ -17,7 +17,7 @@ import threading
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Literal, Protocol, TypeAlias
+from typing import Literal, Protocol
 
 import anyio
 from msgspec import Struct
@@ -32,7 +32,7 @@ from cronstable.process.process_scan import ProcessScanner, make_pipe_mark, make
 from cronstable.process.process_tree import ProcessTree, SessionTree
 from cronstable.process.user import ProcessUser
 
-Stream: TypeAlias = Literal["stdout", "stderr"]
+type Stream = Literal["stdout", "stderr"]
 
 READ_BYTES = 256 * 1024
 """Bytes per read. This is large enough to make the cost of system calls negligible."""
@@ -98,7 +98,7 @@ class Process(Protocol):
     def share_output(self, stream: Stream) -> None:
         """Let the writers of a stream survive a kill of the daemon, from ``SHARE_DELAY`` seconds after this call."""
 
-    def detach_output(self, stream: Stream) -> AsyncGenerator[bytes, None] | None:
+    def detach_output(self, stream: Stream) -> AsyncGenerator[bytes] | None:
         """Return a stream's further output, which outlasts ``release``. Return None at its end or at a limit."""
 
     def open_tree(self, run_id: str | None) -> ProcessTree:
@@ -205,7 +205,7 @@ class PosixSpawner:
                 self._paths = ExecPaths()
                 self._paths_read_at = now
             return self._paths.may_hang(to_os_text(spec.argv[0]), spec.env, spec.cwd)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return True
 
     def _watch(self, pid: int, ends: Mapping[Stream, int], start: _HelperStart | None) -> PosixProcess:
@@ -425,7 +425,7 @@ class PosixProcess:
         else:
             self._holds[stream] = hold
 
-    def detach_output(self, stream: Stream) -> AsyncGenerator[bytes, None] | None:
+    def detach_output(self, stream: Stream) -> AsyncGenerator[bytes] | None:
         if (fd := self._pipes[stream].fd) is None:
             return None
         hold = self._holds.pop(stream, None) or self._drain.share(fd)
@@ -444,7 +444,7 @@ class PosixProcess:
         os.setpriority(os.PRIO_PGRP, self.pid, nice)
 
 
-async def _read_to_end(pipe: _Pipe, hold: socket.socket) -> AsyncGenerator[bytes, None]:
+async def _read_to_end(pipe: _Pipe, hold: socket.socket) -> AsyncGenerator[bytes]:
     with hold, contextlib.closing(pipe):
         while data := await pipe.read():
             yield data

@@ -10,7 +10,7 @@ import stat
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import anyio
 
@@ -18,8 +18,6 @@ from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import Threads
 from cronstable.process.blocked_writers import count_wakeups, find_blocked_sessions, have_all_woken
 from cronstable.process.spawn import Stream
-
-T = TypeVar("T")
 
 STALL_TIMEOUT: Final[Seconds] = 10.0
 """How long a stream must take no output to count as stalled."""
@@ -149,7 +147,7 @@ class PosixStream:
     async def find_blocked_sessions(self) -> set[int] | None:
         return await self._search(partial(find_blocked_sessions, self._writer.fd))
 
-    async def _search(self, call: Callable[[], T]) -> T | None:
+    async def _search[T](self, call: Callable[[], T]) -> T | None:
         with suppress(OSError):
             return await self._threads.run(call, timeout=SEARCH_TIMEOUT, lane="blocked-writers")
         return None

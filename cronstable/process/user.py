@@ -88,7 +88,7 @@ def _list_variables(entry: pwd.struct_passwd) -> tuple[tuple[str, str], ...]:
 def _find_account(user: str | int) -> pwd.struct_passwd | None:
     try:
         return pwd.getpwuid(user) if isinstance(user, int) else pwd.getpwnam(user)
-    except (KeyError, OverflowError):
+    except KeyError, OverflowError:
         return None
 
 

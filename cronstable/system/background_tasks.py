@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import TypeAlias
 
 import anyio
 from anyio.abc import TaskGroup
@@ -13,7 +12,7 @@ from cronstable.model.clock import Seconds
 
 FINISH_TIMEOUT: Seconds = 3.0
 
-Work: TypeAlias = Callable[[], Coroutine[None, None, None]]
+type Work = Callable[[], Coroutine[None, None, None]]
 
 
 class BackgroundTasks:

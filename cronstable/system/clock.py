@@ -13,7 +13,7 @@ def _find_boot_clock() -> int | None:
     """Return the clock that keeps counting during suspend, or the monotonic one if Python or the kernel lacks it."""
     try:
         time.clock_gettime(time.CLOCK_BOOTTIME)
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         # On macOS, this clock counts during suspend too.
         return getattr(time, "CLOCK_MONOTONIC", None)
     return time.CLOCK_BOOTTIME

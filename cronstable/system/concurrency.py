@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
-
-T = TypeVar("T")
 
 TASKS: Final = 8
 ITEMS_PER_STEP: Final = 16
 """The number of items after which each task yields to the event loop."""
 
 
-async def for_each(items: Iterable[T], visit: Callable[[T], Awaitable[None]]) -> None:
+async def for_each[T](items: Iterable[T], visit: Callable[[T], Awaitable[None]]) -> None:
     """Visit the items in a few concurrent tasks, without stalling the event loop."""
     waiting = iter(items)
 

@@ -9,7 +9,7 @@ import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import HttpByteStream, HttpResponse, HttpStream
@@ -36,7 +36,7 @@ MAX_IDLE: Final[Seconds] = 1.0
 PATIENT_PROBES: Final = 120
 """A ``SingleConnection`` outlasts half an hour without a network, because a job's request cannot be sent again."""
 
-_ChooseContext: TypeAlias = Callable[[str, ssl.SSLContext | None], ssl.SSLContext]
+type _ChooseContext = Callable[[str, ssl.SSLContext | None], ssl.SSLContext]
 
 
 class HttpxClient:
@@ -362,7 +362,7 @@ async def _guard_handshake(request: httpx.Request) -> None:
         request.extensions["trace"] = trace
 
 
-async def _read_lines(response: httpx.Response) -> AsyncGenerator[bytes, None]:
+async def _read_lines(response: httpx.Response) -> AsyncGenerator[bytes]:
     import httpx
 
     rest = b""
@@ -379,7 +379,7 @@ async def _read_lines(response: httpx.Response) -> AsyncGenerator[bytes, None]:
         yield rest
 
 
-async def _read_pieces(response: httpx.Response) -> AsyncGenerator[bytes, None]:
+async def _read_pieces(response: httpx.Response) -> AsyncGenerator[bytes]:
     """Implement ``HttpByteStream.pieces``. httpx accepts a cut gzip stream, and stops reading at a damaged one."""
     import httpx
 

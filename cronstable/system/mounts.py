@@ -85,6 +85,6 @@ class Mounts:
         if path not in self._links:
             try:
                 self._links[path] = os.readlink(path)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 self._links[path] = None
         return self._links[path]

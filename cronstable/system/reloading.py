@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.errors import PluginError
@@ -12,15 +12,14 @@ from cronstable.plugin.errors import PluginError
 if TYPE_CHECKING:
     from cronstable.plugin.contract.host import Host
 
-T = TypeVar("T")
 
 READ_TIMEOUT: Final[Seconds] = 5.0
 
-_Stamps: TypeAlias = dict[str, tuple[int, int, int]]
+type _Stamps = dict[str, tuple[int, int, int]]
 """The modification time in ns, size and inode of each path. A swapped symlink changes one of them."""
 
 
-class Reloading(Generic[T]):
+class Reloading[T]:
     """Credentials that are loaded from files. A failed reload keeps the old value and logs one warning.
 
     - ``where``: the configuration key that messages name.

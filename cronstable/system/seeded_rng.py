@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 MASK: Final = (1 << 64) - 1
 GAMMA: Final = 0x9E3779B97F4A7C15
@@ -41,10 +39,10 @@ class SimRng:
     def randrange(self, count: int) -> int:
         return self.bits() % count
 
-    def choice(self, choices: Sequence[T]) -> T:
+    def choice[T](self, choices: Sequence[T]) -> T:
         return choices[self.randrange(len(choices))]
 
-    def shuffled(self, items: Sequence[T]) -> list[T]:
+    def shuffled[T](self, items: Sequence[T]) -> list[T]:
         left = list(items)
         return [left.pop(self.randrange(len(left))) for _ in range(len(left))]
 

@@ -11,20 +11,18 @@ from collections.abc import Callable, Hashable, Iterator
 from concurrent.futures import Future, wait
 from contextlib import contextmanager
 from contextvars import Context, ContextVar
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct, field
 
 from cronstable.model.clock import Seconds
 from cronstable.system.mounts import Mounts
 
-T = TypeVar("T")
-
 TIMEOUT: Seconds = 5.0
 NO_ANSWER: Final = "its mount does not answer"
 """The ``strerror`` of a read that timed out."""
 
-_Read: TypeAlias = tuple[Callable[..., Any], tuple[Hashable, ...]]
+type _Read = tuple[Callable[..., Any], tuple[Hashable, ...]]
 
 
 class NoAnswer(TimeoutError):
@@ -112,7 +110,7 @@ class _Limit(Struct):
 _limit: Final[ContextVar[_Limit | None]] = ContextVar("limit", default=None)
 
 
-def read_in_time(call: Callable[..., T], path: str, *args: Hashable) -> T:
+def read_in_time[T](call: Callable[..., T], path: str, *args: Hashable) -> T:
     """Return ``call(path, *args)``.
 
     Within ``ShareReads.limit``, a share that is late gives the call's last result, or else ``NoAnswer``.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
@@ -16,7 +16,7 @@ MIN_INTERVAL: Final[Seconds] = 0.4
 MAX_WAIT: Final[Seconds] = 1.0
 """How long ``refresh`` waits, counted from the start of the call. A hung store must not hang the API."""
 
-Work: TypeAlias = Callable[[], Awaitable[None]]
+type Work = Callable[[], Awaitable[None]]
 
 
 class SharedCall:

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 import anyio
 
-T = TypeVar("T")
 
-
-class SharedRead(Generic[T]):
+class SharedRead[T]:
     """Makes one call of ``read`` at a time, for all tasks that were waiting when the call began."""
 
     def __init__(self, read: Callable[[], Awaitable[T]]) -> None:

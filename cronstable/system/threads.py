@@ -11,15 +11,13 @@ import asyncio
 import sys
 from _queue import Empty, SimpleQueue
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import anyio
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
 from cronstable.system.mounts import FILE_LANE
-
-T = TypeVar("T")
 
 WORKERS_PER_LANE = 2
 IDLE_EXIT: Seconds = 10.0
@@ -150,7 +148,7 @@ class ThreadLanes:
     def __init__(self) -> None:
         self._lanes: dict[str, _Lane] = {}
 
-    async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
+    async def run[T](self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
         """Run ``call`` in a thread of ``lane``, and return its result.
 
         After ``timeout`` seconds, abandon the call and raise ``TimeoutError``. The same error is raised at once if no
@@ -180,7 +178,7 @@ class ThreadLanes:
                 entry.run = None
 
 
-def _deliver(
+def _deliver[T](
     loop: asyncio.AbstractEventLoop, future: asyncio.Future[T], result: T | None, error: BaseException | None
 ) -> None:
     def settle() -> None:

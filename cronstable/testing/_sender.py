@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from unittest.mock import patch
 from urllib.parse import urlsplit
 
@@ -29,8 +29,6 @@ from cronstable.testing._messages import make_failure
 from cronstable.testing._receiver import SECRET, Mode, Receiver
 from cronstable.testing.history import record_event
 from cronstable.testing.host import FakeHost
-
-T = TypeVar("T")
 
 JOB_SECRET: Final = "10b5ec2e79d8c7b6a5f4e3d2c1b0a998"
 """The value of a variable in the job's environment."""
@@ -53,10 +51,10 @@ class HostCalls:
             url = f"http://{self._address}{url.removeprefix(f'{parts.scheme}://{parts.netloc}')}"
         return await self._watch(self._real.http.request(method, url, timeout=timeout, **options), timeout)
 
-    async def run(self, call: Callable[[], T], *, timeout: float, lane: str = "default") -> T:
+    async def run[T](self, call: Callable[[], T], *, timeout: float, lane: str = "default") -> T:
         return await self._watch(self._real.threads.run(call, timeout=timeout, lane=lane), timeout)
 
-    async def _watch(self, call: Awaitable[T], timeout: float) -> T:
+    async def _watch[T](self, call: Awaitable[T], timeout: float) -> T:
         with anyio.CancelScope() as scope:
             self.pending[scope] = timeout
             try:

@@ -7,14 +7,11 @@ import heapq
 import selectors
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 from weakref import WeakSet
 
 import anyio
 
 from cronstable.model.clock import Instant, Seconds
-
-T = TypeVar("T")
 
 _CLOCKS: WeakSet[VirtualClock] = WeakSet()
 
@@ -86,7 +83,7 @@ def step_all_clocks(seconds: Seconds) -> Iterator[None]:
             clock.step_wall(-seconds)
 
 
-def run_virtual(function: Callable[[], Awaitable[T]]) -> T:
+def run_virtual[T](function: Callable[[], Awaitable[T]]) -> T:
     """Run ``await function()`` on a ``VirtualLoop``. Raises ``Deadlock`` if no task can ever continue."""
 
     async def main() -> T:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import anyio
 import anyio.lowlevel
@@ -33,8 +33,6 @@ from cronstable.testing.history import record_event
 from cronstable.testing.host import FakeHost, RealHttp
 from cronstable.testing.kit import ContractKit
 from cronstable.testing.lease_contract import expect_no_expiry, stepped_clocks
-
-T = TypeVar("T")
 
 _SERVER_SLOWDOWN = 20.0
 """Real seconds per virtual second during a call to a real server, so that a busy machine misses no election bound."""
@@ -60,7 +58,7 @@ class ElectionWorld(Protocol):
 class _ServerStore(FaultyStore):
     """A store on a real server. Virtual time passes slowly during its calls."""
 
-    async def _apply(self, fault: Fault | None, call: Callable[[], Awaitable[T]]) -> T:
+    async def _apply[T](self, fault: Fault | None, call: Callable[[], Awaitable[T]]) -> T:
         async def call_in_real_time() -> T:
             with real_time(_SERVER_SLOWDOWN):
                 return await call()

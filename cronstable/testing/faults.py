@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeAlias, TypeVar, assert_never
+from typing import assert_never
 
 import anyio
 
@@ -12,8 +12,6 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.lease import Grant, Holder, Observation, Seen, StoreUnavailable
 from cronstable.plugin.contract.lease_store import LeaseStore, SupportsClose
 from cronstable.plugin.contract.state_store import Document, StateStore, StoredRecord, StoreInfo
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,9 +58,9 @@ class Tamper:
     act: Callable[[], object]
 
 
-Fault: TypeAlias = LoseRequest | LoseAnswer | Hang | Delay | Stale | Raise | Tamper
+Fault = LoseRequest | LoseAnswer | Hang | Delay | Stale | Raise | Tamper
 
-Plan: TypeAlias = "Mapping[tuple[str, int], Fault] | Callable[[str, int], Fault | None]"
+type Plan = Mapping[tuple[str, int], Fault] | Callable[[str, int], Fault | None]
 """The fault to inject, by method name and call number. The calls of each method are counted from 1."""
 
 
@@ -91,10 +89,10 @@ class Faulty:
             return self.plan.get((operation, number))
         return self.plan(operation, number)
 
-    async def _call(self, operation: str, call: Callable[[], Awaitable[T]]) -> T:
+    async def _call[T](self, operation: str, call: Callable[[], Awaitable[T]]) -> T:
         return await self._apply(self._next_fault(operation), call)
 
-    async def _apply(self, fault: Fault | None, call: Callable[[], Awaitable[T]]) -> T:
+    async def _apply[T](self, fault: Fault | None, call: Callable[[], Awaitable[T]]) -> T:
         match fault:
             case None | Stale():
                 return await call()

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextvars import ContextVar
 from itertools import islice
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Literal, TypeVar
+from typing import TYPE_CHECKING, Literal
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import DecisionRecord, DecisionRing
@@ -24,7 +24,6 @@ from cronstable.system.mounts import FILE_LANE
 if TYPE_CHECKING:
     import ssl
 
-T = TypeVar("T")
 
 THREADS_OVERRIDE: ContextVar[Threads | None] = ContextVar("threads", default=None)
 """The threads that replace all ``InlineThreads`` in the current task. See ``races.real_threads``."""
@@ -64,7 +63,7 @@ class InlineThreads:
         self._clock = clock
         self.hang: set[str] = set()
 
-    async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
+    async def run[T](self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
         if lane.partition(FILE_LANE)[0] in self.hang:
             await self._clock.sleep(timeout)
             raise TimeoutError(f"a call on lane {lane} hangs")

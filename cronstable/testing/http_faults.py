@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, TypeAlias, assert_never
+from typing import TYPE_CHECKING, Final, assert_never
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import Http, HttpResponse
@@ -75,9 +75,9 @@ class Page:
     content: bytes = b"<html><body>Please log in</body></html>"
 
 
-HttpFault: TypeAlias = Status | Refused | Reset | Silence | Late | Twice | Cut | Page
+HttpFault = Status | Refused | Reset | Silence | Late | Twice | Cut | Page
 
-HttpPlan: TypeAlias = "Mapping[tuple[str, int], HttpFault] | Callable[[str, str, int], HttpFault | None]"
+type HttpPlan = Mapping[tuple[str, int], HttpFault] | Callable[[str, str, int], HttpFault | None]
 """The fault to inject, by HTTP method and request number."""
 
 STATUSES: Final = (401, 403, 409, 429, 500, 502, 503, 504)

@@ -99,7 +99,7 @@ async def expect_no_expiry(holder: LeaseStore, rival: LeaseStore) -> None:
     """Assert that a lease outlasts its ttl in real time. This exposes a server clock that no test can step."""
     try:
         answer = await holder.acquire(A, 0.05, nonce="n1")
-    except (StoreUnavailable, ValueError):
+    except StoreUnavailable, ValueError:
         # The host never asks for so short a lease, so a store may refuse it.
         return
     if isinstance(answer, Held):

@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import TypeAlias
 
 import anyio
 import anyio.lowlevel
@@ -39,7 +38,7 @@ class Point(StrEnum):
     AFTER_ANSWER = "after the answer"
 
 
-FaultPoint: TypeAlias = Callable[[Point, str], Awaitable[None]]
+FaultPoint = Callable[[Point, str], Awaitable[None]]
 """A hook that receives the point and the method name. It may wait, raise ``StoreUnavailable`` or change the lease."""
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
-from typing import Literal, Self, TypeAlias
+from typing import Literal, Self
 
 from anyio.from_thread import start_blocking_portal
 
-Mode: TypeAlias = Literal["up", "down", "silent"]
+Mode = Literal["up", "down", "silent"]
 
 
 class TcpProxy:

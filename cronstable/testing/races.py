@@ -11,7 +11,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from types import FrameType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import anyio
 
@@ -21,9 +21,6 @@ from cronstable.plugin.contract.system import Threads
 from cronstable.system.threads import ThreadLanes
 from cronstable.testing.clock import real_time, until
 from cronstable.testing.host import THREADS_OVERRIDE
-
-T = TypeVar("T")
-U = TypeVar("U")
 
 MIN_ROUNDS: Final = 3
 """Rounds for a store that uses no threads of a ``FakeHost``. Its calls simply start together."""
@@ -43,7 +40,7 @@ def real_threads(threads: Threads | None = None) -> Iterator[None]:
 
 
 class _RealThreads(ThreadLanes):
-    async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
+    async def run[T](self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
         with real_time():
             return await super().run(call, timeout=timeout, lane=lane)
 
@@ -57,7 +54,7 @@ class _PausingThreads:
         self.used = self.paused = False
         self.resume = threading.Event()
 
-    async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
+    async def run[T](self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
         def traced() -> T:
             before = sys.gettrace()
             sys.settrace(self._trace)
@@ -95,7 +92,7 @@ class Races:
             self._round += 1
             yield self._round
 
-    async def run(self, first: Awaitable[T], rival: Awaitable[U]) -> tuple[T | None, U | None]:
+    async def run[T, U](self, first: Awaitable[T], rival: Awaitable[U]) -> tuple[T | None, U | None]:
         """Interrupt ``first`` with ``rival``. A result is None for ``StoreUnavailable``, which a conflict may cause."""
         pausing = _PausingThreads(self._threads, self._packages, self._round - 1, self._pause)
         results: list[T | None] = []
@@ -120,7 +117,7 @@ class Races:
         return results[0], answer
 
 
-async def _attempt(call: Awaitable[T], threads: Threads) -> T | None:
+async def _attempt[T](call: Awaitable[T], threads: Threads) -> T | None:
     with real_threads(threads), suppress(StoreUnavailable):
         return await call
     return None

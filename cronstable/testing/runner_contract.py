@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import wraps
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import anyio
 import pytest
@@ -23,7 +23,6 @@ from cronstable.api import (
 )
 from cronstable.testing.kit import AsyncContractKit
 
-_T = TypeVar("_T")
 _Test = Callable[["RunnerContract", "RunnerHarness"], Awaitable[None]]
 _FIRST: Final = Occurrence("Nightly report/ü", "0123456789abcdef" * 2, 0, 1_800_000_000)
 _TIMEOUT: Final = 30.0
@@ -54,7 +53,7 @@ class RunnerHarness(Protocol):
         ...
 
 
-async def _in_time(call: Awaitable[_T]) -> _T:
+async def _in_time[T](call: Awaitable[T]) -> T:
     with anyio.move_on_after(_TIMEOUT):
         return await call
     raise AssertionError(f"the call did not return within {_TIMEOUT:g} s")

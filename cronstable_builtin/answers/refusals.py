@@ -1,11 +1,11 @@
 """The codes of a node's refusals. A client decides by the code, and words a refusal from its values."""
 
 from enum import StrEnum
-from typing import Annotated, TypeAlias, TypedDict
+from typing import Annotated, TypedDict
 
 from msgspec import Meta, Struct
 
-Values: TypeAlias = dict[str, str | int | list[str]]
+type Values = dict[str, str | int | list[str]]
 
 
 class Code(StrEnum):

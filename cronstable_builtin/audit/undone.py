@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
-from typing import Final, TypeAlias
+from typing import Final
 
 import anyio
 from attrs import define
@@ -39,7 +39,7 @@ MAX_POSTPONEMENT: Final[Seconds] = 10.0
 MAX_AWAITED_JOBS: Final = 20
 """A reader of all jobs does not wait while more than these have new rows."""
 
-ByNode: TypeAlias = Mapping[str | None, Sequence[Series]]
+type ByNode = Mapping[str | None, Sequence[Series]]
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

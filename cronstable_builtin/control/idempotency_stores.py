@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.claim_log_access import FencedClaimLog
@@ -14,7 +14,7 @@ from cronstable.plugin.descriptors import Capability
 
 SHARD_BYTES: Final = 32 * 1024
 
-Scope: TypeAlias = Literal["cluster", "node"]
+type Scope = Literal["cluster", "node"]
 
 
 class MemoryKeys:

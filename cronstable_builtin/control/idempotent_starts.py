@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import anyio
 from attrs import define
@@ -29,7 +29,7 @@ CONFIRMATION_WAIT: Final[Seconds] = 10.0
 POLL_INTERVAL: Final[Seconds] = 0.1
 SETTLE_INTERVAL: Final[Seconds] = 2.0
 
-Launch: TypeAlias = Callable[[str], Awaitable[CommandOutcome]]
+type Launch = Callable[[str], Awaitable[CommandOutcome]]
 """Starts the run under the given run id."""
 
 
@@ -91,7 +91,7 @@ class IdempotentStarts:
                 if entry is None or entry == own or entry.started or self._clock.now().boot >= deadline:
                     return entry
                 await self._clock.sleep(POLL_INTERVAL)
-        except (StoreUnavailable, anyio.get_cancelled_exc_class()):
+        except StoreUnavailable, anyio.get_cancelled_exc_class():
             if may_be_written:
                 self._background.start(partial(self._keep_settling, digest, own.run_id, started=False))
             raise

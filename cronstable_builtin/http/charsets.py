@@ -25,7 +25,7 @@ def find_charset(content_type: str, beginning: bytes) -> str | None:
         return "utf-8"
     try:
         "".encode(name)  # raises for a codec such as zlib
-    except (LookupError, UnicodeError):
+    except LookupError, UnicodeError:
         return None
     name = codecs.lookup(name).name
     return None if name in _NOT_CHARSETS else name

@@ -10,14 +10,14 @@ import re
 from ast import literal_eval
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from jinja2 import Environment, nodes
 from msgspec import Struct
 
 from cronstable.api import ExpandedText, InvalidSettings, Problem, Severity
 
-Syntax: TypeAlias = Literal["json", "form", "xml", "text"]
+type Syntax = Literal["json", "form", "xml", "text"]
 
 _WORD: Final = re.compile(r"\w*")
 _JSON_SPECIAL: Final = re.compile(r'["\\\x00-\x1f]')
@@ -98,7 +98,7 @@ def _is_word_or_literal(value: str) -> bool:
 def _is_json(value: str) -> bool:
     try:
         json.loads(value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from attrs import define
 
@@ -24,7 +24,7 @@ from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import RunKey
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 
-NextTimes: TypeAlias = Mapping[str, EpochSeconds | None]
+type NextTimes = Mapping[str, EpochSeconds | None]
 
 CHECK_INTERVAL: Final[Seconds] = 5.0
 RESTART_TIME: Final[Seconds] = 60.0

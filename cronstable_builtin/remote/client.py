@@ -11,7 +11,7 @@ import ssl
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeGuard, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeGuard, cast
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 import click
@@ -50,12 +50,10 @@ _PROXY_FAILURES: Final = (502, 503, 504)
 _DATE_ERRORS: Final = (9, 10)
 """OpenSSL's codes for a trusted certificate that is not yet valid, or has expired."""
 
-_Answer = TypeVar("_Answer", bound=Answer)
-_Object = TypeVar("_Object", bound=Mapping[str, object])
 
-EventData: TypeAlias = "LogStartJson | LogLineJson | LogGapJson | UnfinishedJson | LogEndJson"
+type EventData = LogStartJson | LogLineJson | LogGapJson | UnfinishedJson | LogEndJson
 """The data of the events that commands read. The name of an event says which it has."""
-Opener: TypeAlias = Callable[[Seconds], http.client.HTTPConnection]
+type Opener = Callable[[Seconds], http.client.HTTPConnection]
 """A function that creates an unopened connection with the given timeout."""
 
 
@@ -178,11 +176,11 @@ class NodeClient:
     reason: str | None = None
     """Why the caller acts. Each action carries it."""
 
-    def get(self, kind: type[_Answer], path: str, timeout: Seconds = NODE_TIMEOUT) -> _Answer:
+    def get[A: Answer](self, kind: type[A], path: str, timeout: Seconds = NODE_TIMEOUT) -> A:
         """Fetch the JSON object at ``path``, or raise ``NodeError``."""
         return self._parse_object(kind, path, *self._exchange("GET", path, timeout=timeout))
 
-    def get_rows(self, kind: type[_Answer], path: str) -> list[_Answer]:
+    def get_rows[A: Answer](self, kind: type[A], path: str) -> list[A]:
         """Fetch the list of JSON objects at ``path``, or raise ``NodeError``."""
         status, body = self._exchange("GET", path)
         rows = _parse_json(body)
@@ -202,9 +200,9 @@ class NodeClient:
             self._parse_object(ErrorJson, path, status, body)
         return body
 
-    def post(
-        self, kind: type[_Answer], path: str, body: dict[str, Json] | None = None, key: str | None = None
-    ) -> _Answer:
+    def post[A: Answer](
+        self, kind: type[A], path: str, body: dict[str, Json] | None = None, key: str | None = None
+    ) -> A:
         """Post an action with the idempotency ``key``.
 
         Return the JSON response, or raise ``ErrorResponse`` if it fails.
@@ -214,7 +212,7 @@ class NodeClient:
         content = b"" if body is None else json.dumps(body).encode("ascii")
         return self._parse_object(kind, path, *self._exchange("POST", path, content, ACTION_TIMEOUT, key=key))
 
-    def stream(self, path: str, after: str = "", idle: Seconds | None = None) -> Generator[Message, None, None]:
+    def stream(self, path: str, after: str = "", idle: Seconds | None = None) -> Generator[Message]:
         """Yield the events that follow the ID ``after``, until the node closes the stream.
 
         Raises ``ConnectionLost`` if the connection breaks, and ``TimeoutError`` after ``STREAM_TIMEOUT`` without data.
@@ -287,7 +285,7 @@ class NodeClient:
             headers["Authorization"] = f"Bearer {self.token}"
         return headers
 
-    def _parse_object(self, kind: type[_Answer], path: str, status: int, body: bytes) -> _Answer:
+    def _parse_object[A: Answer](self, kind: type[A], path: str, status: int, body: bytes) -> A:
         document: ErrorJson | None = _parse_json(body)
         if not isinstance(document, dict):
             raise self._explain_bad_response(status)
@@ -304,7 +302,7 @@ class NodeClient:
                     message += "; the proxy has sent none that is valid"
                 message += f"; {self.token_hint}"
             raise ErrorResponse(message, status, document)
-        return cast("_Answer", document)
+        return cast("A", document)
 
     def _explain_bad_response(self, status: int) -> NodeError:
         text = f"{self.label} answers {status}"
@@ -333,16 +331,16 @@ class NodeClient:
         return ConnectionLost(f"{self.label} cannot be reached: {str(error) or type(error).__name__}{hint}")
 
 
-def _is_object(value: _Object | None) -> TypeGuard[_Object]:
+def _is_object[M: Mapping[str, object]](value: M | None) -> TypeGuard[M]:
     return isinstance(value, dict)
 
 
-def to_object(value: _Object | None) -> _Object:
+def to_object[M: Mapping[str, object]](value: M | None) -> M:
     """Return a JSON object. Any other value gives an empty one, so read the result with ``get``."""
-    return value if _is_object(value) else cast("_Object", {})
+    return value if _is_object(value) else cast("M", {})
 
 
-def to_rows(value: Sequence[_Object | None] | None) -> list[_Object]:
+def to_rows[M: Mapping[str, object]](value: Sequence[M | None] | None) -> list[M]:
     """Return the objects in a JSON list. Any other value gives an empty list."""
     if not isinstance(value, list):
         return []
@@ -361,7 +359,7 @@ def _parse_json(body: bytes) -> Any:
         return None
 
 
-def _parse_events(response: http.client.HTTPResponse) -> Generator[Message, None, None]:
+def _parse_events(response: http.client.HTTPResponse) -> Generator[Message]:
     """Parse a stream of server-sent events. The node always sends ``data`` on a single line."""
     rest, last = b"", ""
     while len(rest) < MAX_RESPONSE_BYTES and (received := response.read1(READ_BYTES)):

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
@@ -32,7 +32,6 @@ MAX_OTHER_ANSWERS: Final = 150
 _SINGLE_UNIT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(min|[smhdw]?)", re.IGNORECASE)
 """The spellings that only ``--for`` accepts: no unit, ``min``, a space before the unit, and upper case."""
 _ENDING_VERBS: Final = ("resume", "unmute")
-_Answer = TypeVar("_Answer", bound=ChangeJson)
 
 jobs_argument = click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
 all_option = click.option("--all", "is_all", is_flag=True, help="Select every job.")
@@ -189,20 +188,20 @@ def resume_command(
     return choose_exit_code(response, strict=strict)
 
 
-def send(
+def send[A: ChangeJson](
     node: NodeClient,
-    kind: type[_Answer],
+    kind: type[A],
     verb: str,
     jobs: Sequence[str],
     selection: dict[str, Json],
     body: dict[str, Json],
     *,
     yes: bool,
-) -> tuple[_Answer, str | None]:
+) -> tuple[A, str | None]:
     """Send the command ``verb``. Return the answer, and the warning that the user has accepted before, if any."""
     path = f"/{verb}" if selection else build_job_path(jobs[0], f"/{verb}")
 
-    def send_with(options: dict[str, Json]) -> tuple[_Answer, str | None]:
+    def send_with(options: dict[str, Json]) -> tuple[A, str | None]:
         accepted = None
         if not yes and can_ask():
             accepted = _confirm_shortening(node, kind, verb, (selection or {"jobs": [*jobs]}) | options)
@@ -241,7 +240,7 @@ def show_others(response: ChangeJson, verb: str, accepted: str | None) -> None:
         click.echo(f"cronstable: {convert_times(sanitize(kept), UTC)}", err=True)
 
 
-def _post(node: NodeClient, kind: type[_Answer], path: str, body: dict[str, Json] | None) -> _Answer:
+def _post[A: ChangeJson](node: NodeClient, kind: type[A], path: str, body: dict[str, Json] | None) -> A:
     try:
         return node.post(kind, path, body)
     except ErrorResponse as error:

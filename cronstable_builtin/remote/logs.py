@@ -337,7 +337,7 @@ def _print_runs(options: _LogOptions, zone: tzinfo | None) -> None:
     writer = LineWriter(options.output)
     summary = to_object(None if options.follow else options.node.get(SummaryJson, "/summary"))
 
-    def print_run(stream: Generator[Message, None, None], listed: ListedRun | None = None) -> str:
+    def print_run(stream: Generator[Message], listed: ListedRun | None = None) -> str:
         printer = _RunPrinter(options=options, writer=writer, zone=zone, summary=summary, listed=listed)
         with closing(stream) as messages:
             printer.print_all(messages)
@@ -358,7 +358,7 @@ def _print_runs(options: _LogOptions, zone: tzinfo | None) -> None:
         writer.notify(f"the job {options.job} was removed")
 
 
-def _open_first_log(options: _LogOptions, writer: LineWriter) -> Generator[Message, None, None]:
+def _open_first_log(options: _LogOptions, writer: LineWriter) -> Generator[Message]:
     """Yield the events of the first run's log, from the line that the options name."""
     if not options.selects_lines and options.output is None:
         yield from _stream_log(options, options.run_id)
@@ -420,7 +420,7 @@ def _explain_end(end: EventData, shown: str) -> str:
     return f"run {shown}: the rest of the output is no longer kept" if reason == "forgotten" else ""
 
 
-def _stream_log(options: _LogOptions, run_id: str | None, last: str = "") -> Generator[Message, None, None]:
+def _stream_log(options: _LogOptions, run_id: str | None, last: str = "") -> Generator[Message]:
     """Yield the events of a run's log after the event ``last``.
 
     Close the generator explicitly. A close by the garbage collector would swallow a Ctrl-C.
@@ -444,7 +444,7 @@ class _LogStream(Struct):
     _failures: int = 0
     _doubts: int = 0
 
-    def read(self) -> Generator[Message, None, None]:
+    def read(self) -> Generator[Message]:
         """Yield the events."""
         while True:
             before = self.last

@@ -144,5 +144,5 @@ def _find_zone(name: str | None) -> tzinfo | None:
         return UTC
     try:
         return ZoneInfo(str(name))
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return None

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from http import HTTPStatus
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from urllib.parse import urlencode
 
 import click
@@ -32,7 +32,6 @@ URL_VARIABLE: Final = "CRONSTABLE_URL"
 TOKEN_VARIABLE: Final = "CRONSTABLE_TOKEN"
 TOKEN_FILE_VARIABLE: Final = "CRONSTABLE_TOKEN_FILE"
 
-_Command = TypeVar("_Command", bound=Callable[..., object])
 
 _OPTIONS: Final = (
     click.option(
@@ -52,7 +51,7 @@ EPILOG: Final = (
 """The last paragraph in the help of commands that contact a node."""
 
 
-def node_options(command: _Command) -> _Command:
+def node_options[F: Callable[..., object]](command: F) -> F:
     """Add the options that select a node to a click command, and pass it the resulting client as ``node``."""
 
     @functools.wraps(command)
@@ -65,7 +64,7 @@ def node_options(command: _Command) -> _Command:
     wrapped: Any = with_node
     for option in reversed(_OPTIONS):
         wrapped = option(wrapped)
-    decorated: _Command = wrapped
+    decorated: F = wrapped
     return decorated
 
 
@@ -78,7 +77,7 @@ def _list_typed_jobs(context: click.Context) -> list[str]:
     return typed
 
 
-def reason_option(command: _Command) -> _Command:
+def reason_option[F: Callable[..., object]](command: F) -> F:
     """Add ``--reason`` to a click command, below ``node_options``. The client sends it with each action."""
 
     @functools.wraps(command)
@@ -86,7 +85,7 @@ def reason_option(command: _Command) -> _Command:
         return command(*args, node=node if reason is None else replace(node, reason=reason), **options)
 
     decorated = click.option("--reason", metavar="TEXT", help="Say why, for `cronstable actions`.")(with_reason)
-    return cast("_Command", decorated)
+    return cast("F", decorated)
 
 
 def build_query(**values: str | int | None) -> str:
@@ -212,7 +211,7 @@ def _find_tags_by_job(context: click.Context) -> dict[str, Sequence[str]]:
     given = {key: context.params.get(key) for key in ("url", "socket", "config", "token_file")}
     try:
         return {str(row.get("name")): row.get("tags", ()) for row in select_node(**given).get_rows(JobJson, "/jobs")}
-    except (click.ClickException, OSError, ValueError):
+    except click.ClickException, OSError, ValueError:
         return _load_tags_by_job(given["config"])
 
 

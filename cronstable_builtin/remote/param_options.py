@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import click
 
@@ -19,8 +19,6 @@ from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeError, to_rows
 
 SOURCES: Final = "file:PATH, env:VARIABLE, stdin or prompt"
-
-F = TypeVar("F", bound=Callable[..., object])
 
 
 def _parse_params(context: click.Context, option: click.Parameter, texts: Sequence[str]) -> dict[str, str]:
@@ -50,7 +48,7 @@ def _parse_sources(context: click.Context, option: click.Parameter, texts: Seque
     return sources
 
 
-def param_options(command: F) -> F:
+def param_options[F: Callable[..., object]](command: F) -> F:
     """Give a command the arguments ``params`` and ``sources``, which it passes to ``read_params``."""
     command = click.option(
         "--param-from",

@@ -8,7 +8,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import Final, TypeVar
+from typing import Final
 
 from cronstable.model.clock import Seconds
 from cronstable_builtin.remote.client import ConnectionLost, ErrorResponse, NodeError
@@ -18,10 +18,8 @@ MAX_POLL: Final[Seconds] = 1.0
 MAX_FAILURES: Final = 60
 """How many requests in a row may fail, as they do during a restart or a failover."""
 
-T = TypeVar("T")
 
-
-def poll(look: Callable[[], T | None], longest: Seconds = MAX_POLL) -> T:
+def poll[T](look: Callable[[], T | None], longest: Seconds = MAX_POLL) -> T:
     """Call ``look`` until it returns a result. Raise its ``NodeError`` if that is final, or keeps coming."""
     failures = 0
     pause = MIN_POLL

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC
 from functools import partial
 from http import HTTPStatus
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import click
 
@@ -38,8 +38,6 @@ MAX_CLUSTER_MISSES: Final = 24
 """The same in a cluster. The row of a lost node's run arrives within two minutes."""
 MAX_NODES: Final = 9
 """How many requests in a row are taken to reach each node behind a load balancer."""
-
-_Answer = TypeVar("_Answer", bound=Answer)
 
 
 @click.command("run", epilog=EPILOG)
@@ -219,7 +217,7 @@ class _RunWatch:
             return True
         return self._run_id in active if active else bool(entry.get("running"))
 
-    def _fetch(self, kind: type[_Answer], rest: str) -> _Answer:
+    def _fetch[A: Answer](self, kind: type[A], rest: str) -> A:
         """Return an empty answer if this node lacks the job, as it may during a deployment."""
         try:
             return self._node.get(kind, build_job_path(self._job, rest))

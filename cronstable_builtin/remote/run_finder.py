@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from cronstable.cli.terminal import format_time
 from cronstable.system.bounded_dict import BoundedDict
@@ -13,7 +13,7 @@ from cronstable_builtin.remote.start_options import read_time
 USUAL_ROWS: Final = 20
 MAX_ROWS: Final = 1_000
 
-ListedRun: TypeAlias = RunRowJson | ActiveRunJson
+type ListedRun = RunRowJson | ActiveRunJson
 
 
 class RunFinder:

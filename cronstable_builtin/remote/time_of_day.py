@@ -119,7 +119,7 @@ def get_job_zone(entry: ZonedJson) -> tzinfo | None:
         return UTC
     try:
         return ZoneInfo(name) if isinstance(name, str) else None
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise NodeError(f"the job's time zone {name!r} is not known here; give T with an offset") from None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Iterator, Sequence
-from typing import Final, NotRequired, TypeAlias
+from typing import Final, NotRequired
 
 from cronstable.cli.terminal import format_duration, format_time, is_terminal, parse_time, sanitize
 from cronstable.model.decision import Reason, because
@@ -33,8 +33,8 @@ class RunningRow(ActiveRunJson):
     usual_duration: NotRequired[float | None]
 
 
-HistoryRow: TypeAlias = RunRowJson | RunningRow
-AnyRun: TypeAlias = RunJson | HistoryRow
+type HistoryRow = RunRowJson | RunningRow
+type AnyRun = RunJson | HistoryRow
 
 
 def explain_reason(reason: str | None, detail: Json) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import Final, NotRequired, TypeAlias
+from typing import Final, NotRequired
 
 from cronstable.cli.terminal import parse_time
 from cronstable.model.decision import SILENT_SKIPS, Reason, is_missed
@@ -33,8 +33,8 @@ class DerivedDecision(MissedJson):
     waiting: NotRequired[WaitingAttemptJson]
 
 
-AnyDecision: TypeAlias = DecisionJson | DerivedDecision
-Spans: TypeAlias = Sequence[tuple[int, int]]
+type AnyDecision = DecisionJson | DerivedDecision
+type Spans = Sequence[tuple[int, int]]
 
 
 def add_history(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Sequence
 from datetime import datetime, tzinfo
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec import Struct, structs
 
@@ -37,8 +37,6 @@ NODE_KEYS: Final = ("node", "host", "self", "answered", "problem")
 _EXPLAINED: Final = frozenset(
     {*RULE_SKIPS, Reason.WAITING, Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.DISABLED, Reason.DOWNTIME}
 )
-
-_Answer = TypeVar("_Answer", bound=Answer)
 
 
 class Decisions(Struct, frozen=True):
@@ -279,7 +277,7 @@ def check_not_due(facts: JobFacts, found: FoundRecords, moment: TimeArgument) ->
     return matches[0] if all(result is not None for result in matches) else None
 
 
-def _require_rows(rows: list[_Answer] | None, key: str, needed: Sequence[str]) -> list[_Answer]:
+def _require_rows[A: Answer](rows: list[A] | None, key: str, needed: Sequence[str]) -> list[A]:
     if not isinstance(rows, list):
         raise NodeError(f"the answer has no {key}: is this the API of a cronstable 2?")
     fields = set(needed)

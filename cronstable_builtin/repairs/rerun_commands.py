@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 from attrs import define
@@ -33,9 +33,6 @@ from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
 from cronstable_builtin.repairs.planned_reruns import describe_occurrence, get_key
 from cronstable_builtin.repairs.rerun_planner import AskPlan, AskRerun, RerunPlan, RerunPlanner
 from cronstable_builtin.repairs.rules.reruns import MAX_RERUNS
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 CONCURRENT_REQUESTS: Final = 20
 
@@ -169,7 +166,7 @@ def _convert_refusal(plan: RerunPlan) -> Refused | None:
     return Refused(plan.refusal, plan.is_temporary, repeats=plan.needs_force, code=plan.code, values=plan.values)
 
 
-async def _map(request: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
+async def _map[T, R](request: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
     """Return the answer for each item. The requests overlap, because each can wait seconds for another node."""
     waiting, answers = enumerate(items), dict[int, R]()
 

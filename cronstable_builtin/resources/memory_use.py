@@ -125,7 +125,7 @@ def exceeds(pids: Sequence[int], limit: int) -> bool:
         return False
     # When a process exits, its share passes to the others. One pass can count it both before and after that.
     second = [_read_share(pid, pids) for pid in pids]
-    return sum(map(min, first, second)) > limit
+    return sum(map(min, first, second, strict=True)) > limit
 
 
 def _read_share(pid: int, pids: Sequence[int]) -> int:
@@ -138,7 +138,7 @@ def _read_share(pid: int, pids: Sequence[int]) -> int:
         return 0
     try:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return 0
     is_forked = int(fields[6]) & _FORKED_WITHOUT_EXEC
     parent_pid = int(fields[1])
@@ -161,7 +161,7 @@ def _read_proportional_size(pid: int) -> int | None:
         sizes = dict(re.findall(r"(?m)^(Pss\w*):\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text("ascii")))
     except ProcessLookupError:
         return 0
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return None
     names = ("Pss_Anon", "Pss_Shmem") if "Pss_Anon" in sizes else ("Pss",)
     return 1024 * sum(int(sizes.get(name, 0)) for name in names)

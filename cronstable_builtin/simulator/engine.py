@@ -13,15 +13,13 @@ import types
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from functools import partial
-from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Protocol
 
 from msgspec import Struct, structs
 
 from cronstable.model.clock import Instant
 from cronstable.system.seeded_rng import SimRng
 from cronstable_builtin.simulator.rng import GRID
-
-T = TypeVar("T")
 
 _MASK: Final = (1 << 64) - 1
 MAX_EVENTS_PER_INSTANT: Final = 100_000
@@ -86,8 +84,8 @@ class StoreRefusal(Struct):
     detail: str
 
 
-Steps: TypeAlias = Generator[Sleep | StoreCall, object, T]
-Send: TypeAlias = Callable[["Fiber", int, StoreCall], None]
+type Steps[T] = Generator[Sleep | StoreCall, object, T]
+type Send = Callable[[Fiber, int, StoreCall], None]
 
 
 class Machine(Protocol):
@@ -121,7 +119,7 @@ class Timer(Protocol):
     def __call__(self) -> None: ...
 
 
-Entry: TypeAlias = tuple[float, int, int, Callable[[], None], Timer | None]
+type Entry = tuple[float, int, int, Callable[[], None], Timer | None]
 """A heap entry: time, rank within that instant, age, action, and the action again if it is a timer."""
 
 
@@ -338,13 +336,13 @@ def ask(call: StoreCall) -> Steps[object]:
 # -- coroutines -------------------------------------------------------------------------------------------------------
 
 
-def follow(coroutine: Coroutine[Any, Any, T]) -> Steps[T]:
+def follow[T](coroutine: Coroutine[Any, Any, T]) -> Steps[T]:
     """Run a coroutine as part of a fiber. It may wait only through ``perform``."""
     return coroutine.__await__()
 
 
 @types.coroutine
-def perform(steps: Steps[T]) -> Steps[T]:
+def perform[T](steps: Steps[T]) -> Steps[T]:
     """Let a coroutine await ``steps``."""
     return (yield from steps)
 

@@ -102,7 +102,7 @@ class Node:
             connection.request("GET", path, headers={"Accept": "application/json"})
             answer = connection.getresponse()
             return json.loads(answer.read()) if answer.status == 200 else None
-        except (OSError, http.client.HTTPException, ValueError):
+        except OSError, http.client.HTTPException, ValueError:
             return None
         finally:
             connection.close()

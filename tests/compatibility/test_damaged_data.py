@@ -124,7 +124,7 @@ def use_etcd_keys(data):
 def use_kubernetes_lease(data):
     try:
         lease = k8s_record.Lease.of(json.loads(data))
-    except (ValueError, RecursionError, msgspec.ValidationError):
+    except ValueError, RecursionError, msgspec.ValidationError:
         return None
     return lease.to_observation(15), k8s_record.measure_annotations(lease.build_update({}, {}))
 

@@ -155,7 +155,7 @@ class Daemon:
                 connection.request(method, path, body and json.dumps(body), headers)
                 answer = connection.getresponse()
                 data = answer.read()
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 return 0, None
         return answer.status, json.loads(data) if data.startswith((b"{", b"[")) else data
 

@@ -69,7 +69,7 @@ for at in range(first, first + 60 * count, 60):
     for index, (process, pipe) in workers.items():
         try:
             is_alive = index not in killed and pipe.recv()
-        except (EOFError, ConnectionResetError):
+        except EOFError, ConnectionResetError:
             is_alive = False
         if not is_alive:
             process.join()

@@ -116,7 +116,7 @@ def test_half_open_connections_do_not_affect_runs_or_existing_clients(tmp_path, 
             try:
                 fresh.request("GET", "/healthz")
                 return fresh.getresponse().status == 200
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return False
 
     clients: list[socket.socket] = []

@@ -43,7 +43,7 @@ class StatefulDaemon(Daemon):
         try:
             newest = max(self.state.glob(f"records/catchup%2F{job}/*.json"))
             record = json.loads(newest.read_text().splitlines()[0])
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return 0
         through: int = record["data"]["through"]
         return through if record["data"]["kind"] == "close" else 0

@@ -108,7 +108,7 @@ class Etcd:
         try:
             connection.request("POST", path, json.dumps(body))
             return json.loads(connection.getresponse().read())
-        except (OSError, http.client.HTTPException, ValueError):
+        except OSError, http.client.HTTPException, ValueError:
             return None
         finally:
             connection.close()

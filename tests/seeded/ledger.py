@@ -10,7 +10,7 @@ NOT_DONE = ("failed", "unknown", "missed", "blocked", "held", "paused")
 @dataclass(frozen=True)
 class Task:
     name: str
-    parent: "Task | None" = None
+    parent: Task | None = None
     runs_all: bool = False
     skips_pauses: bool = False
     holds: bool = False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
-from typing import TypeVar, cast
+from typing import cast
 
 import anyio
 from msgspec import Struct
@@ -21,8 +21,6 @@ from cronstable.plugin.contract.notifier import ClosesIncidents, HasReceivers, H
 from cronstable.plugin.errors import NotDelivered, PluginError
 from cronstable.plugin.manager import load_factory
 from cronstable.system.secret import SecretSource
-
-T = TypeVar("T")
 
 
 class SampleResult(Struct, frozen=True):
@@ -104,7 +102,7 @@ async def _send_group(destination: Destination, notifier: Notifier, receiver: st
     return await _send(notifier, receiver, group)
 
 
-async def _limit(notifier: Notifier, call: Callable[[], Awaitable[T]]) -> T:
+async def _limit[T](notifier: Notifier, call: Callable[[], Awaitable[T]]) -> T:
     """Apply the timeout that the daemon applies."""
     timeout = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
     with anyio.move_on_after(timeout):

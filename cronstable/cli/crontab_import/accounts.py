@@ -56,7 +56,7 @@ def can_enter(user: str, directory: str) -> bool:
             timeout=_HOME_TIMEOUT,
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
     return done.returncode == 0
 

@@ -63,7 +63,7 @@ def _explain_bad_record(data: bytes) -> str:
     """Explain why an intact record cannot be decoded."""
     try:
         document = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return "it is not JSON"
     version = document.get("schemaVersion") if isinstance(document, dict) else None
     if version is None:

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import anyio
 import click
@@ -35,7 +35,7 @@ from cronstable.system.clock import SystemClock
 
 _log: Final = logging.getLogger("cronstable")
 
-Work: TypeAlias = Callable[[StateStore, StoreInfo, ConfiguredStore], Awaitable[None]]
+type Work = Callable[[StateStore, StoreInfo, ConfiguredStore], Awaitable[None]]
 
 _config = click.option(
     "-c", "--config", metavar="PATH", default=DEFAULT_CONFIG, show_default=True, help="The configuration of the store."

@@ -5,13 +5,12 @@ from __future__ import annotations
 import hashlib
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
-from typing import TypeAlias
 
 from msgspec import Struct
 
 from cronstable.plugin.contract.state_store import StateStore, StoredRecord, read_page
 
-Key: TypeAlias = tuple[str, str]
+type Key = tuple[str, str]
 """The identity of an item, as its kind (``stream`` or ``document``) and its name."""
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
 
 from msgspec import Struct
 
@@ -18,8 +17,6 @@ from cronstable.engine.state.rules.versions import JobVersion, StoredVersions
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.plugin.contract.state_store import StateStore, StoreInfo, Topology
-
-T = TypeVar("T")
 
 
 class JoiningServer(Struct, frozen=True):
@@ -98,7 +95,7 @@ async def read_newest(store: StateStore, stream: str) -> Mapping[str, Json] | No
     return records[-1] if records else None
 
 
-async def read_document(store: StateStore, name: str, kind: type[T]) -> T | None:
+async def read_document[T](store: StateStore, name: str, kind: type[T]) -> T | None:
     """Return a document's content, or None if it is missing or damaged."""
     found = await store.get(name)
     return None if found is None else decode_as(kind, decode(found.data))

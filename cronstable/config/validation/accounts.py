@@ -51,5 +51,5 @@ def find_account(kind: str, name: str) -> int | None:
         from pwd import getpwnam
 
         return getpwnam(name).pw_uid if kind == "user" else getgrnam(name).gr_gid
-    except (KeyError, ImportError, ValueError):
+    except KeyError, ImportError, ValueError:
         return None

@@ -12,14 +12,14 @@ import re
 from array import array
 from collections.abc import Hashable, Mapping
 from functools import cached_property
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from cronstable.config.document import Map, Seq
 from cronstable.cron.lengths import SECONDS_FORMAT, parse_length
 from cronstable.model.job import SECRET_SOURCES, Json
 from cronstable.plugin.descriptors import JsonSchema
 
-JobShape: TypeAlias = tuple[Hashable, ...]
+type JobShape = tuple[Hashable, ...]
 
 _ANNOTATIONS: Final = frozenset(
     {"$id", "$schema", "$comment", "$defs", "title", "description", "default", "examples", "deprecated", "writeOnly"}

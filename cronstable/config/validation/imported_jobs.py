@@ -160,7 +160,7 @@ def _may_exist(path: str) -> bool:
     """Return False only if the path does not exist. The job's user may see more than the person who validates."""
     try:
         os.stat(path)
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, ValueError:
         return False
     return True
 

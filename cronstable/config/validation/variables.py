@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct, field
 
@@ -23,7 +23,7 @@ _HOME: Final = re.compile(r"(?:^|:)~/")
 _DIRECTORY: Final = ("workingDirectory",)
 _RUNNER_HINT: Final = "read it where the runner passes it on, such as in a container or in the template of an HTTP body"
 
-_References: TypeAlias = Sequence[tuple[KeyPath, str]]
+type _References = Sequence[tuple[KeyPath, str]]
 
 
 class VariableChecks(Struct):

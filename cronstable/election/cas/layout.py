@@ -8,14 +8,12 @@ another version is reported, and never overwritten. ``log/NUMBER`` holds one cla
 from __future__ import annotations
 
 import zlib
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 import msgspec
 from msgspec import Struct
 
 from cronstable.model.lease import Grant, Holder, LeaseRecord, Seen, StoreUnavailable, Unreadable, Vacant
-
-T = TypeVar("T")
 
 LEASE: Final = "lease"
 COUNTERS: Final = "counters"
@@ -76,7 +74,7 @@ def locate_start_keys(shard: int) -> str:
     return f"start-keys/{shard:x}"
 
 
-def decode(key: str, value: bytes, kind: type[T]) -> T:
+def decode[T](key: str, value: bytes, kind: type[T]) -> T:
     """Decode a stored value. Raise ``StoreUnavailable`` if it is damaged or of another version."""
     try:
         return msgspec.json.decode(value, type=kind)

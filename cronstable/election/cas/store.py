@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, ClassVar, Final, TypeVar
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from msgspec.json import encode
 from msgspec.structs import replace
@@ -49,7 +49,6 @@ from cronstable.plugin.errors import InvalidSettings, PluginError
 if TYPE_CHECKING:
     from cronstable.plugin.contract.host import Host
 
-T = TypeVar("T")
 
 BATCH: Final = 48
 """Records per read or deletion. A transaction of Consul holds at most 64 operations."""
@@ -126,7 +125,7 @@ class CasStore(ABC):
     async def aclose(self) -> None:  # noqa: B027 - optional, so not abstract
         """Close all connections. See ``SupportsClose``."""
 
-    async def run_blocking(self, call: Callable[[], T]) -> T:
+    async def run_blocking[T](self, call: Callable[[], T]) -> T:
         """Run a call of a blocking driver in a thread, for at most ``timing.op_timeout`` seconds."""
         return await self.host.threads.run(call, timeout=self.timing.op_timeout, lane=type(self).__module__)
 
@@ -361,7 +360,7 @@ class CasStore(ABC):
     async def __swap(self, key: str, old: bytes | None, new: bytes, also: Mapping[str, bytes | None]) -> bool:
         return await self.__call(self.swap(key, old, new, also), write=True)
 
-    async def __call(self, call: Awaitable[T], *, write: bool = False) -> T:
+    async def __call[T](self, call: Awaitable[T], *, write: bool = False) -> T:
         expected: tuple[type[Exception], ...] = (OSError, InvalidSettings, PluginError, *self.errors)
         try:
             return await call

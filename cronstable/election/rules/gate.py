@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from types import MappingProxyType
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 from cronstable.model.cluster_view import SPREAD, ClusterView, hrw_owner
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -11,7 +11,7 @@ from cronstable.model.policies import ClusterPolicy
 
 NO_ELECTION: Final = Decision(Verdict.RUN, Reason.NO_ELECTION)
 """The decision for every job when no election is configured."""
-_Fact: TypeAlias = str | float | bool | None
+type _Fact = str | float | bool | None
 
 
 def decide(

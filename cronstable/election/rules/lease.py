@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import replace
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 from msgspec import structs
 
@@ -159,7 +159,7 @@ def compute_dead_time(observed: ObservedRecord, ttl: Seconds, now: Instant) -> f
 
 # -- the machine ------------------------------------------------------------------------------------------------------
 
-Result: TypeAlias = tuple[LeaseState, tuple[Command, ...]]
+type Result = tuple[LeaseState, tuple[Command, ...]]
 
 
 def step(state: LeaseState, event: Event, now: Instant) -> Result:

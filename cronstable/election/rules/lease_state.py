@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -102,7 +101,7 @@ class SetDrained(Struct, frozen=True):
     is_drained: bool
 
 
-Event: TypeAlias = DriverIdle | Answered | RequestFailed | WatchCancelled | Tick | Stop | Resign | SetDrained
+type Event = DriverIdle | Answered | RequestFailed | WatchCancelled | Tick | Stop | Resign | SetDrained
 
 
 # -- commands ---------------------------------------------------------------------------------------------------------
@@ -199,8 +198,8 @@ class Note(Struct, frozen=True):
     text: str
 
 
-Request: TypeAlias = Acquire | Renew | Observe | Release
-Command: TypeAlias = Request | WaitUntil | Finished | Gained | Lost | Quorum | Note
+type Request = Acquire | Renew | Observe | Release
+type Command = Request | WaitUntil | Finished | Gained | Lost | Quorum | Note
 
 
 # -- state ------------------------------------------------------------------------------------------------------------

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
-from typing import Final, TypeAlias
+from typing import Final
 
 from attrs import define
 from msgspec.structs import replace
@@ -37,7 +37,7 @@ from cronstable.system.wakeup import Wakeup
 STORE_CHECK_INTERVAL: Final = 2
 """Every so many seconds, an attempt whose wait is stored looks whether the state store is back."""
 
-Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
+type Proceed = Callable[[Attempt, Decision], Decision]
 """Claims or launches an admitted attempt. It returns the given decision, or a recorded refusal."""
 
 

@@ -78,6 +78,6 @@ class SharedEntry:
 def _find_status(entry: bytes) -> Json:
     try:
         document = json.loads(entry, parse_constant=int)  # int() rejects NaN and Infinity.
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return document.get(STATUS_KEY) if isinstance(document, dict) else None

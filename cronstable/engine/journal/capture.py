@@ -70,7 +70,7 @@ def format_prefix(template: str, job_name: str, stream_name: str) -> str:
     """Format ``streamPrefix`` for one stream. An invalid template is returned as it is."""
     try:
         return template.format(job_name=job_name, stream_name=stream_name)
-    except (ValueError, LookupError, AttributeError, TypeError):
+    except ValueError, LookupError, AttributeError, TypeError:
         return template
 
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from itertools import groupby
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import anyio
 from anyio.abc import TaskGroup
@@ -46,8 +46,6 @@ SAVE_TIME: Final[Seconds] = 30.0
 CHECK_INTERVAL: Final[Seconds] = 5.0
 RUNS_REMEMBERED: Final = 256
 MAX_PROBLEM: Final = 300
-
-T = TypeVar("T")
 
 
 class _StoreLifetime(Struct, eq=False):
@@ -311,7 +309,7 @@ class LogStores(RunObserver):
             before = None
         return ()
 
-    async def read(self, log: StoredLog, after: int, containing: str) -> AsyncGenerator[Sequence[Line], None]:
+    async def read(self, log: StoredLog, after: int, containing: str) -> AsyncGenerator[Sequence[Line]]:
         """Work like ``RunLog.read``. The store skips no line, because that would hide gaps. No batch is empty."""
         store = self._get_store(log.run_id)
         batches = None
@@ -337,7 +335,7 @@ class LogStores(RunObserver):
             raise OSError(f"the log store cannot be read: {self.problem or 'it was closed'}")
         return lifetime.store
 
-    async def _ask(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def _ask[T](self, call: Callable[[], Awaitable[T]]) -> T:
         try:
             with anyio.move_on_after(READ_TIMEOUT if self.problem is None else FAILING_READ_TIMEOUT):
                 return await call()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from typing import Concatenate, ParamSpec
+from typing import Concatenate
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, DecisionRecord
@@ -12,8 +12,6 @@ from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable.plugin.contract.notifier import Report
 from cronstable.plugin.contract.observer import Observer
-
-P = ParamSpec("P")
 
 
 class RunObserver(Observer):
@@ -116,12 +114,12 @@ class Observers:
         for event in events:
             self._handlers[event] = [getattr(each, event) for each in self._observers if _handles(each, event)]
 
-    def notify(self, event: Callable[Concatenate[RunObserver, P], None], *args: P.args, **keys: P.kwargs) -> None:
+    def notify[**P](self, event: Callable[Concatenate[RunObserver, P], None], *args: P.args, **keys: P.kwargs) -> None:
         """Call a method of ``RunObserver``, such as ``RunObserver.on_started``, on every observer."""
         for handler in self._handlers[event.__name__]:
             try:
                 handler(*args, **keys)
-            except (Exception, SystemExit):  # noqa: BLE001 - one observer's bug must not affect the others
+            except Exception, SystemExit:  # noqa: BLE001 - one observer's bug must not affect the others
                 self._log.exception("job %s: a run observer failed", _name_job(args[0] if args else None))
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 import anyio
 from attrs import define
@@ -31,7 +31,7 @@ PARENT_TIMEOUT: Final[Seconds] = 10.0
 """How long after a child's skip its alert may wait for the rows of its ancestors."""
 PARENT_INTERVAL: Final[Seconds] = 0.5
 
-Dismissals: TypeAlias = Mapping[str, Sequence[RunRecord]]
+type Dismissals = Mapping[str, Sequence[RunRecord]]
 """By job, the dismissals that still count."""
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from attrs import define
 
@@ -22,7 +22,7 @@ UPDATE_TIMEOUT: Final[Seconds] = 120.0
 QUEUE_LIMIT: Final = 50_000
 """The most updates that wait for the store. One outage can fail every job, with a few updates each."""
 
-AfterChange: TypeAlias = Callable[[Incident | None, Incident | None], Awaitable[None]]
+type AfterChange = Callable[[Incident | None, Incident | None], Awaitable[None]]
 """Gets an incident as it was before and after a change, once that change is stored."""
 
 

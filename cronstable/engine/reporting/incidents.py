@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import to_builtins
 from msgspec.structs import replace
@@ -19,7 +19,7 @@ HOOKS_PREFIX: Final = "alerts/hooks"
 """The incidents of ``hook_incidents.py``. They have sent no alert, so a node of 2.8 sends nothing for them."""
 WRITE_TRIES: Final = 5
 
-Change: TypeAlias = Callable[[Incident | None], Awaitable[Incident | None]]
+type Change = Callable[[Incident | None], Awaitable[Incident | None]]
 
 
 def is_for_hooks(name: str) -> bool:

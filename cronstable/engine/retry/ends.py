@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
-from typing import Final, TypeAlias
+from typing import Final
 
 from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.reporting.result_reporter import ResultReporter
@@ -43,7 +43,7 @@ END_MESSAGES: Final[Mapping[SettleReason, str]] = MappingProxyType(
     }
 )
 
-ReportFailure: TypeAlias = Callable[[], None]
+type ReportFailure = Callable[[], None]
 """A callback that reports the failure before a retry as permanent."""
 
 

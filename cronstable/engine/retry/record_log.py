@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Generator, Sequence
 from functools import partial
-from typing import Final, TypeVar, assert_never
+from typing import Final, assert_never
 
 import anyio
 from attrs import define
@@ -50,8 +50,6 @@ SHARED_RECORDS_KEPT: Final = 64
 """The number of records kept for a job that runs on every node. All nodes write to the same stream."""
 MOVABLE_RECORDS_KEPT: Final = 32
 """The number of records kept for a job whose retries can move. A late write must still find its attempt's end."""
-
-T = TypeVar("T")
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -173,7 +171,7 @@ class RetryLog:
 
     # -- operations ---------------------------------------------------------------------------------------------------
 
-    async def execute(
+    async def execute[T](
         self,
         name: str,
         operation: Generator[StoreRequest, StoreAnswer, T],

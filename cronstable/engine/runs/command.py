@@ -328,7 +328,7 @@ class CommandRunner(GroupRunner):
                 tasks.start_soon(self._relay_after_run, stream, output, self._masked.pop(stream))
 
     async def _relay_after_run(
-        self, stream: Stream, output: AsyncGenerator[bytes, None], relay: MaskedRelay | LineRelay
+        self, stream: Stream, output: AsyncGenerator[bytes], relay: MaskedRelay | LineRelay
     ) -> None:
         try:
             async with aclosing(output):

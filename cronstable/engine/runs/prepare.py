@@ -7,7 +7,6 @@ import stat
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import PurePath
-from typing import TypeVar
 
 from cronstable.config.envfile import read_env_file
 from cronstable.engine.journal.request import RunRequest
@@ -21,8 +20,6 @@ from cronstable.process.spawn import SpawnFailed, SpawnSpec
 from cronstable.process.user import ProcessUser, UserSwitchError, read_own_variables, resolve_process_user
 from cronstable.system.mounts import FILE_LANE
 from cronstable.system.text_files import read_secret_file
-
-T = TypeVar("T")
 
 LOOKUP_TIMEOUT: Seconds = 10.0
 """The timeout of each file or account lookup before the spawn."""
@@ -112,7 +109,7 @@ async def _expand_home(directory: str, user: ProcessUser | None, threads: Thread
         if not home:
             raise SpawnFailed(f"cannot enter the working directory {directory!r}: uid {user.uid} has no home")
         return home + directory[1:]
-    return await _look_up(threads, partial(os.path.expanduser, directory), "the account database")
+    return await _look_up(threads, lambda: os.path.expanduser(directory), "the account database")
 
 
 async def _find_usable_home(env: Mapping[str, str], user: ProcessUser | None, threads: Threads) -> str | None:
@@ -123,7 +120,7 @@ async def _find_usable_home(env: Mapping[str, str], user: ProcessUser | None, th
         if home == "/" or not os.path.isabs(home):
             return None
         can_enter = await _look_up(threads, partial(_can_enter, home, user), f"the home {home!r}", home)
-    except (SpawnFailed, OSError, ValueError):
+    except SpawnFailed, OSError, ValueError:
         return None
     return home if can_enter else None
 
@@ -174,7 +171,7 @@ async def _check_directory(path: str, threads: Threads) -> None:
         raise SpawnFailed(f"cannot enter the working directory {path!r}: {error.strerror or error}") from error
 
 
-async def _look_up(threads: Threads, call: Callable[[], T], what: str, path: str | None = None) -> T:
+async def _look_up[T](threads: Threads, call: Callable[[], T], what: str, path: str | None = None) -> T:
     lane = "spawn" if path is None else f"spawn{FILE_LANE}{path}"
     try:
         return await threads.run(call, timeout=LOOKUP_TIMEOUT, lane=lane)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import signal
 from collections.abc import Callable
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import anyio
 
@@ -23,7 +23,7 @@ STUCK_INTERVAL: Final[Seconds] = 1.0
 """How often such processes are looked for after the warning."""
 MAX_SHOWN_PIDS: Final = 10
 
-OnStuck: TypeAlias = Callable[[RunKey, float], None]
+type OnStuck = Callable[[RunKey, float], None]
 """Receives a run that cannot be ended, and the wall time."""
 
 

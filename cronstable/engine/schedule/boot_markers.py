@@ -91,7 +91,7 @@ class BootMarkers:
         """Return the text of a file in /proc, or "" if it cannot be read."""
         try:
             return await self._threads.run(partial(self._read_blocking, path), timeout=READ_TIMEOUT)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             return ""
 
     def _read_blocking(self, path: str) -> str:

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from types import MappingProxyType
-from typing import Final, Literal, TypeAlias, TypeVar
+from typing import Final, Literal
 
 import anyio
 from attrs import define
@@ -54,8 +54,7 @@ FIRST_RETRY_DELAY: Final[Seconds] = 1.0
 MAX_RETRY_DELAY: Final[Seconds] = 15.0
 WARNING_INTERVAL: Final[Seconds] = 30.0
 
-MakeStore: TypeAlias = Callable[[StateConfig, Host], StateStore]
-T = TypeVar("T")
+type MakeStore = Callable[[StateConfig, Host], StateStore]
 
 
 class Newest(Struct, frozen=True):
@@ -386,7 +385,7 @@ class StateClient:
         """Return the named lease, or None while the store is not open. Lease calls are never throttled."""
         return self._store.lease(name) if self._store is not None else None
 
-    async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]], *, reopens: bool = True) -> T:
+    async def call[T](self, op: str, call: Callable[[StateStore], Awaitable[T]], *, reopens: bool = True) -> T:
         """Make one store call with throttling and a timeout. Raise ``NoAnswer`` if it fails.
 
         Without ``reopens``, a refusal or a timeout leaves the store open.

@@ -6,7 +6,7 @@ import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, Literal, Protocol, TypeVar
+from typing import Final, Literal, Protocol
 
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.queue_writer import NoAnswer
@@ -22,14 +22,13 @@ FIRST_DELAY: Final[Seconds] = 3600.0
 """The minimum delay of the first collection. Jitter of the same size keeps nodes from collecting together."""
 COLLECT_INTERVAL: Final[Seconds] = 86_400.0
 
-T = TypeVar("T")
 Deleted = tuple[Literal["stream", "document"], str]
 
 
 class StoreCaller(Protocol):
     """Makes one store call, as ``StateClient.call`` does."""
 
-    def __call__(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> Awaitable[T]: ...
+    def __call__[T](self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> Awaitable[T]: ...
 
 
 class GarbageScan:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -24,8 +24,8 @@ MAX_ROWS: Final = 20_000
 MAX_AGE: Final[Seconds] = 300.0
 """For so long a history is kept, and may show rows that the store has trimmed. A repair counts as going on as long."""
 
-Rows: TypeAlias = Sequence[Mapping[str, Json]]
-NamedRows: TypeAlias = Mapping[str, Mapping[str, Json]]
+type Rows = Sequence[Mapping[str, Json]]
+type NamedRows = Mapping[str, Mapping[str, Json]]
 """Records by their names in the store, oldest first."""
 
 

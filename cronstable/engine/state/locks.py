@@ -9,7 +9,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 from attrs import define
@@ -28,7 +28,6 @@ CALL_TIMEOUT: Final[Seconds] = 10.0
 NONCES_KEPT: Final = 16
 """The number of recent nonces kept per lease, to recognize our own writes after lost answers."""
 
-Answer = TypeVar("Answer")
 FindLease = Callable[[str], LeaseStore | None]
 """Returns the named lease, or None while the store is not open."""
 
@@ -130,7 +129,7 @@ class StoreLeases:
         self._nonces[name] = (*self._nonces.get(name, ()), nonce)[-NONCES_KEPT:]
         return nonce
 
-    async def _call(self, name: str, call: Callable[[LeaseStore], Awaitable[Answer]]) -> Answer | None:
+    async def _call[Answer](self, name: str, call: Callable[[LeaseStore], Awaitable[Answer]]) -> Answer | None:
         lease = self._find(name)
         if lease is None:
             return None

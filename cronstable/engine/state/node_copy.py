@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 import anyio
 from attrs import define
@@ -23,8 +23,6 @@ from cronstable.system.wakeup import EventWakeup
 
 TIMEOUT: Final[Seconds] = 5.0
 RETRY_DELAY: Final[Seconds] = 15.0
-
-T = TypeVar("T", bound=Struct)
 
 
 class _Content(Struct, frozen=True):
@@ -87,7 +85,7 @@ class NodeCopy:
                 self._written = content
                 self._parts = dict(content.parts)
 
-    def get(self, part: str, kind: type[T]) -> T | None:
+    def get[T: Struct](self, part: str, kind: type[T]) -> T | None:
         """Return a part, or None if it is absent or damaged."""
         return decode_as(kind, self._parts.get(part))
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
-from typing import Final, Protocol, TypeVar, cast
+from typing import Final, Protocol, cast
 
 import anyio
 
@@ -31,8 +31,6 @@ TRIM_SLACK: Final = 8
 MAX_GROWTH: Final = 125
 """The most records by which a stream grows between two trims."""
 
-T = TypeVar("T")
-
 
 class NoAnswer(Exception):
     """A store call failed. If only some records were unreadable, ``readable`` holds the others."""
@@ -47,7 +45,7 @@ class StoreConnection(Protocol):
     @property
     def takes_batches(self) -> bool: ...
     async def wait_writable(self, *, is_probe: bool) -> None: ...
-    async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]], *, reopens: bool = True) -> T: ...
+    async def call[T](self, op: str, call: Callable[[StateStore], Awaitable[T]], *, reopens: bool = True) -> T: ...
     async def trim(self, stream: str, keep: int) -> bool: ...
     def count_dropped(self, write: Write) -> None: ...
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 from attrs import define
@@ -32,8 +32,6 @@ WRITES_PER_SECOND: Final = 5000
 RESERVE_TIMEOUT: Final[Seconds] = 2.0
 """The timeout of a copy. It is short, because a stopping daemon waits for it."""
 RESTORE_CALL_TIMEOUT: Final[Seconds] = 10.0
-
-T = TypeVar("T")
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -128,7 +126,7 @@ class Reserve:
             self._inherited = None if found is None else found.splitlines()
         return self._inherited
 
-    async def _call(self, call: Callable[[], Awaitable[T]], timeout: Seconds) -> T | None:
+    async def _call[T](self, call: Callable[[], Awaitable[T]], timeout: Seconds) -> T | None:
         try:
             with anyio.move_on_after(timeout):
                 return await call()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 import anyio
 from msgspec import Struct, field
@@ -16,7 +16,7 @@ LIMIT: Final = 32_768
 MAX_BYTES_FOR_OUTPUT: Final = 64 << 20
 """Archived output is refused while this many bytes are queued. Other records are small, and still accepted."""
 
-BeforeTrim: TypeAlias = Callable[[], Awaitable[int | None]]
+type BeforeTrim = Callable[[], Awaitable[int | None]]
 
 
 class Write(Struct, eq=False):

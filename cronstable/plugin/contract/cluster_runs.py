@@ -57,7 +57,7 @@ class RunLog:
     redrawing, such as a progress bar. They have no numbers. For a run on this node, they change as it goes on.
     """
 
-    read: Callable[[int, str], AsyncGenerator[Sequence[Line], None]]
+    read: Callable[[int, str], AsyncGenerator[Sequence[Line]]]
     total: int = 0
     kept: int = 0
     saved: bool = False
@@ -100,7 +100,7 @@ class RunLogs(Protocol):
 
     def open_all(
         self, job: str, runs: Sequence[tuple[str, str | None]], first: str = ""
-    ) -> AsyncGenerator[tuple[str, RunLog], None]:
+    ) -> AsyncGenerator[tuple[str, RunLog]]:
         """Yield the id and the copy of each (id, node) in ``runs``, and then of the job's other stored runs.
 
         Those come newest first, from the log stores of all nodes. With ``first``, skip the runs before that id. Runs

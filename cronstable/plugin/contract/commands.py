@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Literal, Protocol, TypeAlias
+from typing import Literal, Protocol
 
 from cronstable.model.account import Series, Standing
 from cronstable.model.admission import OccurrenceStatus
@@ -240,7 +240,7 @@ class Shutdown:
     """A command to stop the daemon as SIGTERM does."""
 
 
-Command: TypeAlias = (
+Command = (
     StartRun
     | RerunOccurrence
     | RerunJobs
@@ -328,7 +328,7 @@ class Refused:
     values: dict[str, str | int | list[str]] = field(default_factory=dict, repr=False, compare=False)
 
 
-CommandOutcome: TypeAlias = Done | NoSuchJob | Refused
+CommandOutcome = Done | NoSuchJob | Refused
 
 
 @dataclass(frozen=True, slots=True)

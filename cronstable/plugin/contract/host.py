@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Literal, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Literal, Protocol
 
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.account import Series
@@ -283,7 +283,7 @@ class NodeDecisions:
     problem: str | None = None
 
 
-AskDecisions: TypeAlias = Callable[[str, int], Awaitable[Sequence[NodeDecisions]]]
+AskDecisions = Callable[[str, int], Awaitable[Sequence[NodeDecisions]]]
 """A function of (job, limit) that fetches every other node's latest decisions within 2 seconds.
 
 It returns one entry per node, never raises because of a node, and limits the rate of its own requests.

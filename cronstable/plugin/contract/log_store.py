@@ -58,7 +58,7 @@ class LogStore(Protocol):
     async def count_lines(self, log: StoredLog) -> int:
         """Return the number of the last stored line, or of the run's last line if the log tells it."""
 
-    def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line], None]:
+    def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line]]:
         """Yield the stored lines after the number ``after``, in batches of a bounded size.
 
         Lines have the numbers that they were written with, so a gap shows what the store has left out.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Final, Literal, Protocol, TypeAlias, runtime_checkable
+from typing import Final, Literal, Protocol, runtime_checkable
 
 from cronstable.model.clock import Seconds
 from cronstable.model.hooks import Alert, JobEvent, Lateness
@@ -79,7 +79,7 @@ class QuorumLoss:
     quorate: bool = field(default=False, repr=False)
 
 
-HealthEvent: TypeAlias = Literal[
+HealthEvent = Literal[
     "quorum_recovery",
     "state_store_failure",
     "state_store_recovery",
@@ -117,7 +117,7 @@ class HealthChange:
     cause: str = ""
 
 
-Message: TypeAlias = Report | LeaderChange | QuorumLoss | HealthChange
+Message = Report | LeaderChange | QuorumLoss | HealthChange
 
 
 class Notifier(Protocol):

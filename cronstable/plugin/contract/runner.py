@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Literal, Protocol, TypeAlias, runtime_checkable
+from typing import Literal, Protocol, runtime_checkable
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import JobOptions
 
-WriteOutput: TypeAlias = Callable[[Literal["stdout", "stderr"], bytes], Awaitable[None]]
+WriteOutput = Callable[[Literal["stdout", "stderr"], bytes], Awaitable[None]]
 """Receives a piece of a run's output. Pieces need not be whole lines. A cancelled call has still taken its piece."""
 
 

@@ -6,15 +6,12 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Protocol, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from cronstable.model.clock import Seconds
 
 if TYPE_CHECKING:
     import ssl
-
-
-T = TypeVar("T")
 
 
 class Rng(Protocol):
@@ -34,7 +31,7 @@ class Ids(Protocol):
 class Threads(Protocol):
     """Worker threads that keep blocking calls off the event loop."""
 
-    async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
+    async def run[T](self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
         """Run ``call`` in a thread and return its result. Raise ``TimeoutError`` after ``timeout`` seconds.
 
         A call that timed out cannot be stopped and may still take effect. Each ``lane`` is a small pool of threads.

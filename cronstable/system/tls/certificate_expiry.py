@@ -20,7 +20,7 @@ def parse_expiry_times(pem: str) -> Iterator[float]:
         if found:
             try:
                 yield _parse_not_after(ssl.PEM_cert_to_DER_cert(f"{_BEGIN}{body}{_END}"))
-            except (ValueError, IndexError):
+            except ValueError, IndexError:
                 continue
 
 

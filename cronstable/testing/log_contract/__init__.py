@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, aclosing
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import anyio
 import pytest
@@ -15,7 +15,6 @@ import pytest
 from cronstable.api import Line, LogStore, StoredLog
 from cronstable.testing.kit import AsyncContractKit
 
-_T = TypeVar("_T")
 _TIMEOUT: Final = 90.0
 _JOB: Final = "report"
 _RUN: Final = "0123456789abcdef"
@@ -34,7 +33,7 @@ class LogHarness(Protocol):
         ...
 
 
-async def _wait_for(what: str, look: Callable[[], Awaitable[_T | None]]) -> _T:
+async def _wait_for[T](what: str, look: Callable[[], Awaitable[T | None]]) -> T:
     """Return the first true result of ``look``. A store that is still connecting may fail a read."""
     failure = None
     with anyio.move_on_after(_TIMEOUT):

@@ -123,7 +123,7 @@ class MemoryLogStore:
     async def count_lines(self, log: StoredLog) -> int:
         return lines[-1].number if (lines := self._get_lines(log)) else 0
 
-    async def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line], None]:
+    async def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line]]:
         if self._bug == "repeats the line before a page":
             after -= 1
         fold = str if self._bug == "searches by case" else str.lower

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TypeAlias
 
 from cronstable.model.job import Json
 from cronstable.model.runs import Outcome
 
-_Record: TypeAlias = Mapping[str, Json]
+type _Record = Mapping[str, Json]
 
 
 def select_records(records: Sequence[_Record], outcomes: Collection[Outcome]) -> Sequence[_Record]:

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from attrs import define
 
@@ -25,11 +25,11 @@ from cronstable_builtin.cluster_view.output.messages import AskOutput
 BATCH_LINES: Final = 1000
 POLL_INTERVAL: Final[Seconds] = 0.25
 
-FindStored: TypeAlias = Callable[[], Awaitable[StoredLog | None]]
+type FindStored = Callable[[], Awaitable[StoredLog | None]]
 """Returns the log of one run in this node's store, or raises ``OSError``."""
 
 
-async def _read_lines(lines: Sequence[Line], after: int, containing: str) -> AsyncGenerator[Sequence[Line], None]:
+async def _read_lines(lines: Sequence[Line], after: int, containing: str) -> AsyncGenerator[Sequence[Line]]:
     for first in range(max(0, after - lines[0].number + 1) if lines else 0, len(lines), BATCH_LINES):
         yield lines[first : first + BATCH_LINES]
 
@@ -67,7 +67,7 @@ def join(start: RunLog, rest: RunLog) -> RunLog:
     if rest is NO_LOG:
         return start
 
-    async def read(after: int, containing: str) -> AsyncGenerator[Sequence[Line], None]:
+    async def read(after: int, containing: str) -> AsyncGenerator[Sequence[Line]]:
         for part in (start, rest):
             if after < part.total:
                 async with aclosing(part.read(after, containing)) as batches:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import quote, urlencode
 
 import anyio
@@ -36,8 +36,6 @@ MAX_REQUESTS: Final = 16
 """The most pages that this node asks for at once. It bounds the output in the store."""
 NOT_IN_MEMORY: Final = "does not have it in memory"
 """Ends the ``problem`` of a page whose node has no copy. Nodes read this text, so it must not change."""
-
-T = TypeVar("T")
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -91,7 +89,7 @@ class RemoteCopies:
 
     async def _read(
         self, node: str, probe: AskOutput, first: OutputPage, after: int, containing: str
-    ) -> AsyncGenerator[Sequence[Line], None]:
+    ) -> AsyncGenerator[Sequence[Line]]:
         """Yield the lines after number ``after``, page by page. ``first`` is the node's answer to ``probe``."""
         ask = structs.replace(probe, after=after, saved=first.saved, wanted=containing)
         if after >= probe.after:
@@ -151,7 +149,7 @@ class RemoteCopies:
         names |= {row.key.run_id: row.former_name for row in rows if row.former_name}
         return structs.replace(ask, job=names.get(ask.run, ask.job))
 
-    async def _ask(self, node: str, request: Struct, kind: type[T], within: Seconds) -> T:
+    async def _ask[T](self, node: str, request: Struct, kind: type[T], within: Seconds) -> T:
         async with self._requests:
             update, began = self._replica.get_update(node), self._host.clock.now().boot
             if (known := self._find_error(node, update)) is not None:

@@ -145,7 +145,7 @@ class RunOutput:
 
     async def open_all(
         self, job: str, runs: Sequence[tuple[str, str | None]], first: str = ""
-    ) -> AsyncGenerator[tuple[str, RunLog], None]:
+    ) -> AsyncGenerator[tuple[str, RunLog]]:
         given = dict(runs)
         is_single = list(given) == [first]
         paused = None if is_single else self._paused.pop((job, first), None)
@@ -182,7 +182,7 @@ class RunOutput:
 
     async def _list_runs(
         self, catalog: LogCatalog, given: Mapping[str, str | None], first: str
-    ) -> AsyncGenerator[tuple[str, str | None], None]:
+    ) -> AsyncGenerator[tuple[str, str | None]]:
         """Yield the ``given`` runs and then the other stored ones, from ``first`` on."""
         for run in dropwhile(lambda run: first not in ("", run[0]), given.items()):
             yield run

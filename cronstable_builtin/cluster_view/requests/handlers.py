@@ -5,15 +5,14 @@ from __future__ import annotations
 import operator
 from collections.abc import Awaitable, Callable
 from functools import reduce
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
 from cronstable.model.decoding import decode_as
 from cronstable_builtin.cluster_view.rules.messages import decode, encode
 
-R = TypeVar("R", bound=Struct)
-Handler: TypeAlias = Callable[[R], Awaitable[object]]
+type Handler[R: Struct] = Callable[[R], Awaitable[object]]
 
 
 class RequestHandlers:
@@ -24,7 +23,7 @@ class RequestHandlers:
         self._from_store: dict[type[Struct], Handler[Any]] = {}
         self._kinds: Any = None  # the union of the requests' types
 
-    def serve(self, kind: type[R], answer: Handler[R], *, through_store: Handler[R] | None = None) -> None:
+    def serve[R: Struct](self, kind: type[R], answer: Handler[R], *, through_store: Handler[R] | None = None) -> None:
         """Have ``answer`` handle the requests of one type. ``through_store`` replaces it for those in the store."""
         self._from_peer[kind], self._from_store[kind] = answer, through_store or answer
         self._kinds = reduce(operator.or_, self._from_peer)

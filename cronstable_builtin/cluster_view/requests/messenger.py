@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from msgspec import Struct
 
@@ -11,8 +10,6 @@ from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable_builtin.cluster_view.requests.store_requests import StoreRequests
 from cronstable_builtin.cluster_view.rules.messages import decode, encode
-
-T = TypeVar("T")
 
 
 class Messenger:
@@ -33,7 +30,7 @@ class Messenger:
         """Return True if ``node`` should answer within a second or two."""
         return self._find_exchange(node) is not None or self.store.is_listening(node)
 
-    async def ask(self, node: str, request: Struct, kind: type[T], within: Seconds) -> T:
+    async def ask[T](self, node: str, request: Struct, kind: type[T], within: Seconds) -> T:
         """Return the answer of ``node``. Raise ``OSError`` with the reason if there is none."""
         try:
             answer: T = decode(await self._send(node, request, within), kind)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct, ValidationError, convert, to_builtins
 
@@ -14,8 +14,6 @@ from cronstable.model.runs import LiveRun, PendingRetry
 PAGE_BYTES: Final = 96 * 1024
 """The size limit of each list in a message. An update has two lists and its ``WaitsUpdate``. A peer accepts 256 KiB."""
 WAITS_BYTES: Final = 48 * 1024
-
-T = TypeVar("T")
 
 
 class RunsChange(Struct, frozen=True):
@@ -211,7 +209,7 @@ def decode(raw: bytes, kind: Any) -> Any:
         raise ValueError("the message is malformed") from error
 
 
-def take_page(items: Iterable[T], limit: int = PAGE_BYTES) -> tuple[tuple[T, ...], bool]:
+def take_page[T](items: Iterable[T], limit: int = PAGE_BYTES) -> tuple[tuple[T, ...], bool]:
     """Return the first items that fit ``limit`` bytes, but at least one, and whether any are left."""
     page: list[T] = []
     size = 0

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from itertools import takewhile
-from typing import Final, TypeAlias
+from typing import Final
 
 from cronstable.model.admission import MAX_WAITING, PoolUse, WaitingAttempt
 from cronstable.model.runs import PendingRetry
@@ -16,8 +16,8 @@ from cronstable_builtin.cluster_view.rules.messages import WAITS_BYTES, Gone, Po
 MAX_GONE: Final = 2 * MAX_WAITING
 """The most ended entries that a log remembers. Then every reader gets all current entries again."""
 
-Entry: TypeAlias = SharedWait | Pool
-View: TypeAlias = tuple[Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse], Mapping[str, PendingRetry]]
+type Entry = SharedWait | Pool
+type View = tuple[Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse], Mapping[str, PendingRetry]]
 """The waiting attempts by job, the pools by name, and the pending retries by job."""
 
 

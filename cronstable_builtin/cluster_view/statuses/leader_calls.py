@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import Any, Final, Protocol, cast
 
 import anyio
 from anyio.abc import TaskGroup
@@ -25,9 +25,6 @@ from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.cluster_view.rules.node_status import ReceivedStatus
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
-
-T = TypeVar("T")
-R = TypeVar("R", bound="Request")
 
 ANSWER_TIMEOUT: Final[Seconds] = 9.0
 """How long a call waits for the leader, which reads the node statuses every 5 seconds."""
@@ -104,7 +101,7 @@ class LeaderCalls:
         """Return the name of the leader, if that is another node."""
         return None if (leader := self._claims.other_leader) is None else leader[0]
 
-    async def ask(self, request: Request, kind: type[T], *, outlasts_stop: bool = False) -> T:
+    async def ask[T](self, request: Request, kind: type[T], *, outlasts_stop: bool = False) -> T:
         """Return the leader's answer. Raise ``OSError`` without one. The request may take effect even then."""
         key, answer = self._ids.token(6), None
         if not self.is_here(request.job):
@@ -125,7 +122,7 @@ class LeaderCalls:
         if self._status_exchange.calls.pop(key, None) is not None:
             self._status_exchange.wake()
 
-    async def wait(self, key: str, job: str, kind: type[T], *, outlasts_stop: bool = False) -> T | None:
+    async def wait[T](self, key: str, job: str, kind: type[T], *, outlasts_stop: bool = False) -> T | None:
         """Return the answer to a published request, or None if this node has become the one to answer it.
 
         Raise ``OSError`` after a timeout. Unless ``outlasts_stop`` is set, also raise it when the daemon stops.
@@ -146,14 +143,14 @@ class LeaderCalls:
 
     # -- answering ----------------------------------------------------------------------------------------------------
 
-    def serve(self, kind: type[R], answer: Callable[[R], Awaitable[object]], *, acts: bool) -> None:
+    def serve[R: Request](self, kind: type[R], answer: Callable[[R], Awaitable[object]], *, acts: bool) -> None:
         """Have ``answer`` handle the requests of one type.
 
         ``acts`` is set if they change something. Such a request is executed only once its sender is seen to be alive.
         """
         self._handlers[kind] = _Handler(answer, acts)
 
-    def list_published(self, kind: type[R]) -> Iterator[tuple[R, bool]]:
+    def list_published[R: Request](self, kind: type[R]) -> Iterator[tuple[R, bool]]:
         """Yield the other nodes' requests of one type, each with a flag.
 
         The flag is True if the sender still awaits the answer, and this node first read the request in its current

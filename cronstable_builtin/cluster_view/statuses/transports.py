@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 import anyio
 from msgspec import Struct, field
@@ -22,7 +22,7 @@ STREAM: Final = "fleet/bulletins"
 KEPT: Final = 64
 PEER_TIMEOUT: Final[Seconds] = 2.0
 
-OnRead: TypeAlias = Callable[[Sequence[Json]], None]
+type OnRead = Callable[[Sequence[Json]], None]
 
 
 class StatusMessage(Struct, frozen=True, tag="bulletin"):

@@ -93,7 +93,7 @@ def _place(node: str | None) -> str:
 def _format_time(at: float) -> str:
     try:
         return format_scheduled_at(int(at))
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return str(at)
 
 

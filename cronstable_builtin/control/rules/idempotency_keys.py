@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -33,7 +33,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
     params: str = ""
 
 
-Shard: TypeAlias = Mapping[str, Entry]
+type Shard = Mapping[str, Entry]
 
 
 class _StoredShard(msgspec.Struct):
@@ -69,7 +69,7 @@ def decode(data: bytes, now: float) -> Shard | None:
     """Return the keys that have not expired, or None if the shard is damaged."""
     try:
         keys = msgspec.json.decode(data.decode("ascii"), type=_StoredShard).keys if data else {}
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     # A key from a clock that was far ahead must expire too.
     return {digest: entry for digest, entry in keys.items() if now - RETENTION < entry.at < now + RETENTION}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -19,7 +19,7 @@ KEPT_FOR: Final[Seconds] = 2 * RESTART_WAIT
 MAX_LISTED: Final = 4000
 """The most occurrences in one message. An answer that lists them twice still fits its size limit."""
 
-OccurrenceId: TypeAlias = tuple[EpochSeconds, int]
+type OccurrenceId = tuple[EpochSeconds, int]
 """The scheduled time, and a hash of the job's name."""
 
 

@@ -7,7 +7,7 @@ import textwrap
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import tzinfo
-from typing import Final, TypeAlias
+from typing import Final
 
 import click
 from msgspec import Struct
@@ -35,7 +35,7 @@ from cronstable_builtin.remote.history.summing import Gaps, count_too_old, has_o
 from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import find_zone
 
-_FormatTime: TypeAlias = Callable[[Moment, tzinfo | None], str]
+type _FormatTime = Callable[[Moment, tzinfo | None], str]
 
 MAX_OWED_LINES: Final = 4
 MAX_NAMES: Final = 5

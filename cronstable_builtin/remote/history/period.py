@@ -6,7 +6,7 @@ import math
 from collections import Counter
 from collections.abc import Callable, Sequence
 from datetime import tzinfo
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 from urllib.parse import urlencode
 
 import click
@@ -25,12 +25,9 @@ MAX_LENGTH: Final = 999_999_999
 TIMEOUT: Final[Seconds] = 250.0
 """The node itself gives up after 240 s."""
 
-Bound: TypeAlias = int | TimeArgument
+type Bound = int | TimeArgument
 """An end of a period: the seconds before now, or a time."""
-Query: TypeAlias = list[tuple[str, str | int]]
-
-_Answer = TypeVar("_Answer", bound=Answer)
-_Command = TypeVar("_Command", bound=Callable[..., object])
+type Query = list[tuple[str, str | int]]
 
 
 def _parse_bound(context: click.Context, option: click.Parameter, text: str | None) -> Bound | None:
@@ -46,7 +43,7 @@ def _parse_bound(context: click.Context, option: click.Parameter, text: str | No
     return math.ceil(seconds)
 
 
-def period_options(command: _Command) -> _Command:
+def period_options[F: Callable[..., object]](command: F) -> F:
     """Add the options ``first`` and ``last`` to a click command."""
     for names, text in (
         (("--until", "--to", "last"), "End so long ago, or with this time. The default is now."),
@@ -85,7 +82,7 @@ def find_common_zone(entries: Sequence[ZonedJson]) -> tzinfo | None:
     return get_job_zone({"timezone": max(counts, key=lambda name: counts[name], default="UTC")})
 
 
-def fetch_period(node: NodeClient, kind: type[_Answer], path: str, query: Query) -> _Answer:
+def fetch_period[A: Answer](node: NodeClient, kind: type[A], path: str, query: Query) -> A:
     """Fetch a document about a period. The node may take minutes to read it."""
     answer = node.get(kind, f"{path}?{urlencode(query, errors='replace')}", TIMEOUT)
     if "tag" in dict(query) and "tags" not in answer:

@@ -7,14 +7,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
 from cronstable_builtin.answers.audit import AuditJobJson, AuditJson, AuditSeriesJson, JobBeginningJson
 from cronstable_builtin.remote.client import to_object, to_rows
 
-_Key: TypeAlias = tuple[str, str | None]
+type _Key = tuple[str, str | None]
 
 
 class Gaps(Struct, frozen=True):

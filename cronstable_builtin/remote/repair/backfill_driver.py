@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
 from http import HTTPStatus
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from msgspec import Struct
 
@@ -21,8 +21,6 @@ from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeErro
 from cronstable_builtin.remote.polling import may_pass
 from cronstable_builtin.remote.repair.backfill_rules import SETTLE_TIME, Run, RunTracker
 from cronstable_builtin.remote.waiting import format_result
-
-T = TypeVar("T")
 
 MAX_ROWS: Final = 10_000
 """The most rows of a history that the API returns."""
@@ -255,7 +253,7 @@ class Backfill:
         del self._flights[event.at]
         return event
 
-    def _insist(self, request: Callable[[], T]) -> tuple[T, bool]:
+    def _insist[T](self, request: Callable[[], T]) -> tuple[T, bool]:
         """Repeat a request during an outage. Return its answer, and whether it was sent more than once."""
         deadline = self._timer.now() + OUTAGE_TIME
         is_repeated = False

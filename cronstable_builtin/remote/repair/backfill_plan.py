@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -31,7 +31,7 @@ from cronstable_builtin.remote.start_options import read_time
 MAX_OCCURRENCES: Final = 5000
 """The most occurrences in a range. Each run takes an idempotency key, and a store holds about 9,000."""
 
-Times: TypeAlias = Mapping[EpochSeconds, Judged]
+type Times = Mapping[EpochSeconds, Judged]
 """The times of a job in a range, oldest first."""
 
 

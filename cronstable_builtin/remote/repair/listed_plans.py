@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import tzinfo
-from typing import Final, TypeVar
+from typing import Final
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.terminal import convert_times, format_time, sanitize
@@ -17,10 +17,10 @@ from cronstable_builtin.remote.history.period import Query, fetch_period
 MAX_LINES: Final = 40
 """The most lines of each part of a plan that is not shown whole."""
 
-_Plan = TypeVar("_Plan", RepairPlanJson, ConfirmPlanJson)
 
-
-def fetch_plan(node: NodeClient, kind: type[_Plan], path: str, query: Query, *, too_old: str) -> _Plan:
+def fetch_plan[P: (RepairPlanJson, ConfirmPlanJson)](
+    node: NodeClient, kind: type[P], path: str, query: Query, *, too_old: str
+) -> P:
     """Return a plan. ``too_old`` describes the releases that lack its ``path``."""
     try:
         plan = fetch_period(node, kind, path, query)

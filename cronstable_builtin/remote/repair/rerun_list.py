@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from datetime import tzinfo
 from itertools import chain, islice
-from typing import Final, TypeAlias
+from typing import Final
 
 import click
 
@@ -33,7 +33,7 @@ PATH: Final = "/audit/repair-plan"
 QUEUES_AT_ONCE: Final = 20
 MAX_NAMES: Final = 5
 
-_Key: TypeAlias = tuple[str, str, str | None]
+type _Key = tuple[str, str, str | None]
 """A job, a time and a node."""
 
 

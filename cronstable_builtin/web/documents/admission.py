@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
 from cronstable.api import ClusterPolicy, HostSnapshot, Member, PendingRetry, PoolUse, RuleScope, WaitingAttempt
 from cronstable_builtin.answers.jobs import JobExtrasJson, WaitingAttemptJson
 from cronstable_builtin.answers.summary import PoolUseJson, SummaryJson
 from cronstable_builtin.web.documents.encoding import format_time
 
-Waiting: TypeAlias = Sequence[tuple[str, WaitingAttempt]]
+type Waiting = Sequence[tuple[str, WaitingAttempt]]
 """A job's waiting attempts with their nodes, oldest first."""
-Retries: TypeAlias = Sequence[tuple[str, PendingRetry]]
+type Retries = Sequence[tuple[str, PendingRetry]]
 """A job's pending retries with their nodes. The last stands for the job: this node's, or else the leader's."""
 
 

@@ -35,7 +35,7 @@ def format_time(wall: float | None) -> str | None:
     """
     try:
         return None if wall is None else datetime.fromtimestamp(wall, UTC).isoformat()
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return None
 
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from msgspec import Struct
 
-Kind: TypeAlias = Literal["gauge", "counter", "histogram"]
+type Kind = Literal["gauge", "counter", "histogram"]
 
 
 class Family(Struct, frozen=True):

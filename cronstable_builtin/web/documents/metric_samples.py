@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -26,7 +26,7 @@ from cronstable_builtin.web.documents.cluster import SPREAD
 from cronstable_builtin.web.documents.metric_families import Family
 from cronstable_builtin.web.documents.removed_jobs import is_stand_in
 
-Sample: TypeAlias = tuple[Family, tuple[str, ...], float | Histogram]
+type Sample = tuple[Family, tuple[str, ...], float | Histogram]
 """A metric sample: its family, its label values and its value."""
 
 # Counters are exported at 0 for these label values, because increase() misses the first event of a new series.

@@ -6,7 +6,7 @@ import os
 import re
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 import psutil
@@ -24,8 +24,6 @@ FULL_SAMPLE_INTERVAL: Final = 300.0
 _MAX_FILE_BYTES: Final = 65536
 _BUSY_TICKS: Final = re.compile(r"cpu +(\d+) (\d+) (\d+) \d+ \d+ (\d+) (\d+) (\d+)")  # all except idle and iowait
 _AVAILABLE_KB: Final = re.compile(r"MemAvailable: +(\d+) kB")
-_T = TypeVar("_T")
-_Limit = TypeVar("_Limit", int, float)
 
 
 class LoadSample(Struct, frozen=True):
@@ -108,7 +106,7 @@ class NodeLoad:
             self._cpu_percent = percent
         self._points.append([round(usage.at.wall, 3), percent, usage.memory_percent])
 
-    async def _read(self, read: Callable[[], _T]) -> _T | None:
+    async def _read[T](self, read: Callable[[], T]) -> T | None:
         try:
             return await self._host.threads.run(read, timeout=READ_TIMEOUT, lane="web")
         except Exception as error:  # noqa: BLE001 - psutil raises various errors on unusual systems
@@ -205,7 +203,7 @@ def read_cgroup(fs: FileSystem) -> Cgroup:
     )
 
 
-def _find_tightest(limits: Iterable[_Limit | None]) -> _Limit | None:
+def _find_tightest[N: (int, float)](limits: Iterable[N | None]) -> N | None:
     return min((limit for limit in limits if limit is not None), default=None)
 
 

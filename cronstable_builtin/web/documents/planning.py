@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, time, timedelta, tzinfo
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -49,7 +49,7 @@ class Pressure(Struct, frozen=True):
     whole: bool
 
 
-_ScheduleKey: TypeAlias = tuple[str, str, str]
+type _ScheduleKey = tuple[str, str, str]
 """The identity of a schedule: its resolved expression, time zone and day matching mode."""
 
 

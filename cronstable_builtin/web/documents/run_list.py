@@ -7,7 +7,7 @@ import heapq
 import math
 from collections.abc import Iterable, Sequence
 from operator import attrgetter, itemgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -34,7 +34,7 @@ MAX_ESTIMATED_ROWS: Final = 10_000
 WIDENING: Final = 4
 """If the estimate does not fill the page, the second read reaches back so many times as far."""
 
-Position: TypeAlias = tuple[float, str]
+type Position = tuple[float, str]
 """The place of a row in the list: the time of its end, and a hash that orders the rows of one instant."""
 
 

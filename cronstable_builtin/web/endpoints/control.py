@@ -234,7 +234,7 @@ async def _read_body(request: web.Request, keys: Sequence[str]) -> dict[str, Jso
         return {}
     try:
         body = json.loads(raw)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         body = None
     if not isinstance(body, dict):
         fail(400, "the body must be a JSON object")

@@ -240,7 +240,7 @@ class _LinePage:
         return self._keeps_end or (len(self.lines) < self._limit and self._size < PAGE_CHARACTERS)
 
 
-async def _format_text(log: RunLog) -> AsyncGenerator[bytes, None]:
+async def _format_text(log: RunLog) -> AsyncGenerator[bytes]:
     """Yield the lines that a log had when it was opened. Notices stand for missing lines, and say why at the end."""
     causes = [log.problem]
     if not log.is_complete:

@@ -31,7 +31,7 @@ def is_known(log: RunLog) -> bool:
     return bool(log.total or log.is_complete or log.active)
 
 
-async def read_parts(log: RunLog, after: int, containing: str = "") -> AsyncGenerator[Sequence[Line] | LineGap, None]:
+async def read_parts(log: RunLog, after: int, containing: str = "") -> AsyncGenerator[Sequence[Line] | LineGap]:
     """Yield what follows line ``after`` in a log as it was opened. No stretch is empty.
 
     ``RunLog.read`` may skip lines that lack ``containing``. An entry without a ``stream`` marks them as no gap.

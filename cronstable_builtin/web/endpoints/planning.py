@@ -195,7 +195,7 @@ def _parse_zone(request: web.Request) -> tzinfo:
     try:
         # The cache would keep the old rules after an update of the database.
         return ZoneInfo.no_cache(name[:MAX_TEXT_LENGTH])
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         # zoneinfo raises different errors for missing, malformed and unreadable names.
         fail(400, f"unknown timezone {name[:MAX_TEXT_LENGTH]!r}; use a name such as Europe/Berlin or UTC")
 

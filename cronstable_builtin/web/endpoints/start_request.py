@@ -141,7 +141,7 @@ async def parse_dismissal(request: web.Request) -> DismissOccurrences:
 async def _read_object(request: web.Request, keys: Sequence[str]) -> dict[str, Json]:
     try:
         body: Json = json.loads(await request.read() or b"{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         body = None
     return _check_object("the body", body, keys)
 
@@ -164,7 +164,7 @@ def _find_in_body(raw: bytes, key: str, example: str) -> Json:
     """Return the body's value for ``key``. Other content is ignored, because webhooks send their own payloads."""
     try:
         body: Json = json.loads(raw)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         if key.encode() in raw:
             fail(400, f'a body with {key} must be JSON, such as {{"{key}": {example}}}')
         return None

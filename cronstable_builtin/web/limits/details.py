@@ -7,12 +7,10 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.server.streams import StreamSource
-
-T = TypeVar("T")
 
 HIDDEN: Final = "(hidden without a token)"
 
@@ -36,7 +34,7 @@ _PLAIN_REASON: Final = re.compile(rf"{_RULE}( \({_TIMEOUT}\))?|{_TIMEOUT}|cancel
 _KIND_OF_REASON: Final = re.compile(r"interrupted:|lost:|launch failed:|replaced")
 
 
-def hide_details(value: T, parent: str = "") -> T:
+def hide_details[T](value: T, parent: str = "") -> T:
     """Return a copy of a JSON value without the details. ``parent`` is the name of the field that holds it."""
     if isinstance(value, list):
         return cast("T", [hide_details(item, parent or "items") for item in value])

@@ -5,9 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Mapping
 from fnmatch import fnmatchcase, translate
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 HIDDEN_ERROR: Final = "the cause is shown only to a token for all jobs"
 """Takes the place of an error that may name another job or its file."""
@@ -37,7 +35,7 @@ class JobLimit:
         """Return the names that are within the limit, in their order."""
         return tuple(name for name in names if name not in self._others and name in self)
 
-    def keep(self, by_job: Mapping[str, T]) -> dict[str, T]:
+    def keep[T](self, by_job: Mapping[str, T]) -> dict[str, T]:
         """Return the entries that are within the limit, in their order."""
         return {name: by_job[name] for name in self.select(by_job)}
 

@@ -27,7 +27,7 @@ def compute_max_connections() -> int:
     import resource  # not available on Windows
 
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return MAX_CONNECTIONS if soft == resource.RLIM_INFINITY else max(1, min(MAX_CONNECTIONS, soft // 2))
+    return max(1, min(MAX_CONNECTIONS, soft // 2))
 
 
 class ConnectionLimit:

@@ -225,7 +225,7 @@ def _find_reason(raw: bytes) -> str:
     """Return the ``reason`` in a body. Any other body is ignored, because webhooks send their own payloads."""
     try:
         body = json.loads(raw)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
     reason = body.get("reason") if isinstance(body, dict) else None
     return reason[:MAX_REASON] if isinstance(reason, str) else ""

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 import anyio
 from msgspec import Struct
@@ -214,7 +214,7 @@ class LimitedEvents(Struct, frozen=True):
         return self.log.open_reader(last_id, kinds, self.limit)
 
 
-EventSource: TypeAlias = EventLog | LimitedEvents
+type EventSource = EventLog | LimitedEvents
 
 
 def _limit_event(entry: _NumberedEvent, limit: JobLimit) -> _NumberedEvent | None:

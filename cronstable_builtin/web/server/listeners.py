@@ -69,7 +69,7 @@ class ListenerManager:
         if (tls := settings.tls) is not None and tls != old.tls:
             try:
                 await self._threads.run(lambda: load_tls(tls), timeout=IO_TIMEOUT, lane="web")
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 return False  # The old context would admit the clients that a new `clientCa` excludes.
         self._settings = settings
         return True
@@ -261,7 +261,7 @@ def _has_listener(path: str) -> bool:
         probe.setblocking(False)
         try:
             probe.connect(path)
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             return False
         except BlockingIOError:  # a listener exists, but its backlog is full
             return True

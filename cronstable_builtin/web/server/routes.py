@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from types import MethodType
-from typing import Final, TypeAlias
+from typing import Final
 
 from aiohttp import web
 from msgspec import Struct
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from cronstable.api import Json
 
-Endpoint: TypeAlias = Callable[..., Awaitable[web.StreamResponse]]
+type Endpoint = Callable[..., Awaitable[web.StreamResponse]]
 
 JSON: Final = "application/json"
 TEXT: Final = "text/plain"

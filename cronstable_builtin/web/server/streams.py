@@ -103,7 +103,7 @@ class StreamSender:
         return response
 
     async def download(
-        self, request: web.Request, headers: Mapping[str, str], chunks: AsyncGenerator[bytes, None]
+        self, request: web.Request, headers: Mapping[str, str], chunks: AsyncGenerator[bytes]
     ) -> web.StreamResponse:
         """Send ``chunks`` as fast as the client reads. Break the connection if any is missing, so that it notices."""
         if request.method == "HEAD":

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import hypothesis
 import pytest
@@ -28,7 +28,6 @@ hypothesis.settings.register_profile(
 )
 hypothesis.settings.load_profile("repeatable")
 
-T = TypeVar("T")
 ELECTION = "cluster/leader"
 OP_TIMEOUT = 2.0
 
@@ -90,7 +89,7 @@ class Disk:
         self.dead = False
         self.kernel: Path | None = None
 
-    def _call(self, name: str, call: Callable[[], T]) -> T:
+    def _call[T](self, name: str, call: Callable[[], T]) -> T:
         if self.dead:
             raise Died
         self.calls.append(name)
@@ -187,7 +186,7 @@ class Disk:
         return self.mount_table
 
 
-def drive(coroutine: Coroutine[Any, Any, T]) -> T:
+def drive[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends. This also works inside another coroutine's system call."""
     try:
         coroutine.send(None)
@@ -329,7 +328,7 @@ def died() -> type[BaseException]:
 
 
 @pytest.fixture
-def run() -> Callable[[Coroutine[Any, Any, T]], T]:
+def run[T]() -> Callable[[Coroutine[Any, Any, T]], T]:
     return drive
 
 

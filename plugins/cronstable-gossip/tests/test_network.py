@@ -457,7 +457,7 @@ def respond_with(*chunks: bytes, repeat: int = 1) -> Script:
                     writer.write(chunk)
                     await writer.drain()
             writer.close()
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             writer.close()
 
     return script

@@ -12,7 +12,6 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeAlias
 
 import pytest
 import yaml
@@ -23,7 +22,7 @@ DEADLINE = 60.0
 NAMES = ["nightly", "bad job/1", "it's $5", 'a "word"', "/etc/cron.d/x:5", "/etc/cron.d/x:71", "uml\u00e4ut \\ x"]
 TAB = "\t"
 
-Words: TypeAlias = Callable[[str], list[str]]
+type Words = Callable[[str], list[str]]
 
 
 @pytest.fixture

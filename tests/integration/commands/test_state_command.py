@@ -8,7 +8,7 @@ import os
 import time
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 import pytest
@@ -21,7 +21,6 @@ from cronstable.engine.state.rules.records import encode
 from cronstable.engine.state.rules.retention import MANIFEST_INTERVAL, Manifest
 from tests.state_items import make_item, read_backup, write_backup
 
-T = TypeVar("T")
 pytestmark = pytest.mark.integration
 DAY = 86_400.0
 
@@ -36,7 +35,7 @@ class StoreDirectory:
         self.config = directory / "c.yaml"
         self.config.write_text(f"state:\n  path: {directory / 'state'}\n")
 
-    def do(self, work: Callable[[StateStore], Coroutine[Any, Any, T]]) -> T:
+    def do[T](self, work: Callable[[StateStore], Coroutine[Any, Any, T]]) -> T:
         """Work on the store as a daemon would."""
 
         configured = self.configured = self.configured or ConfiguredStore(self.config)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Container, Iterator, Sequence
-from typing import TypeAlias
 
 from msgspec import Struct, field
 
@@ -14,9 +13,9 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, Reason
 from cronstable.model.policies import ConcurrencyPolicy
 
-Topic: TypeAlias = "tuple[str, EpochSeconds | None] | str"
+type Topic = tuple[str, EpochSeconds | None] | str
 """What a rule can read: the status of an occurrence, the runs of a job (without a time), or a pool."""
-PoolQueue: TypeAlias = tuple[str, bool]
+type PoolQueue = tuple[str, bool]
 """A pool, and whether the attempts in its queue see only this node."""
 
 

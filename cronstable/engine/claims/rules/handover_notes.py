@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct, ValidationError, convert, field, to_builtins
 
@@ -75,7 +75,7 @@ def decode(data: bytes) -> HandoverNote | None:
     try:
         document = json.loads(data)  # Job names may contain lone surrogates, which msgspec.json rejects.
         note = convert(document, HandoverNote)
-    except (ValueError, ValidationError, RecursionError):
+    except ValueError, ValidationError, RecursionError:
         return None
     return note if document.get("v") == VERSION else None
 
@@ -87,7 +87,7 @@ class ObservedNote(Struct, frozen=True):
     since: float
 
 
-NotesByToken: TypeAlias = Mapping[str, ObservedNote]
+type NotesByToken = Mapping[str, ObservedNote]
 
 
 def observe(previous: NotesByToken, stored: Iterable[bytes], own_tokens: Collection[str], boot: float) -> NotesByToken:

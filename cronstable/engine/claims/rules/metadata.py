@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct, ValidationError, convert
 
@@ -45,8 +45,6 @@ OUTBOX: Final = "duty/"
 DONE: Final = False
 """The value of a finished outbox entry that a handover note still offers. It keeps leaders from copying it again."""
 
-T = TypeVar("T")
-
 
 class LoggedWait(Struct, frozen=True, array_like=True):
     """A waiting occurrence in the log. It is missed ``ends_after`` seconds after ``at``, unless that is 0.
@@ -69,7 +67,7 @@ class Loss(Struct, frozen=True, array_like=True):
     is_total: bool = False
 
 
-def read_metadata(ledger: Ledger, key: str, kind: type[T]) -> T | None:
+def read_metadata[T](ledger: Ledger, key: str, kind: type[T]) -> T | None:
     """Return the value of a metadata item, or None if it is absent or has another form."""
     try:
         return convert(ledger.metadata[key].value, kind) if key in ledger.metadata else None

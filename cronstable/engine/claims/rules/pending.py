@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from msgspec import Struct, structs
 
@@ -52,7 +52,7 @@ PERMANENT_REFUSALS: Final = frozenset(
 )
 """Reasons for refusing a spawn that skip the claim. Any other reason only defers it."""
 
-ClaimKey: TypeAlias = tuple[str, EpochSeconds, int]
+type ClaimKey = tuple[str, EpochSeconds, int]
 """Job name, scheduled time and attempt number."""
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from types import MappingProxyType
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import to_builtins
 from msgspec.structs import replace
@@ -33,7 +33,7 @@ MISSING_RECORD_TIMEOUT: Final = 3.0
 MAX_UNREADABLE_RECORDS: Final = 100
 """Number of consecutive missing or damaged records after which the reader jumps to the last record."""
 
-Result: TypeAlias = tuple[ClaimState, tuple[Command, ...]]
+type Result = tuple[ClaimState, tuple[Command, ...]]
 
 
 def handle_span(state: ClaimState, span: Span, now: Instant) -> ClaimState:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct, ValidationError, convert, field, to_builtins
 from msgspec.structs import replace
@@ -31,7 +31,7 @@ from cronstable.engine.claims.rules.types import (
 from cronstable.model.clock import EpochSeconds
 
 VERSION: Final = 1
-_Bounded: TypeAlias = Annotated[int, Meta(ge=0, le=2**62)]
+type _Bounded = Annotated[int, Meta(ge=0, le=2**62)]
 """A plausible fence or floor. Lease files use the same bound."""
 
 

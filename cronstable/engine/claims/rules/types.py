@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from enum import IntEnum, StrEnum
 from types import MappingProxyType
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, field
 
@@ -105,7 +105,7 @@ class OpenClaim(Struct, frozen=True, array_like=True):
     confirmed: bool = False  # its engine has confirmed the start
 
 
-ClaimSet: TypeAlias = tuple[tuple[int, int], ...]
+type ClaimSet = tuple[tuple[int, int], ...]
 """Open claims, as pairs of a record number and a bit mask of positions. Run ids would nearly double the log's size."""
 
 
@@ -460,7 +460,7 @@ class Dropped(Struct, frozen=True):
     reason: str
 
 
-Event: TypeAlias = (
+type Event = (
     JobsLoaded
     | TermBegan
     | TermEnded
@@ -534,4 +534,4 @@ class Trim(Struct, frozen=True):
     first: int
 
 
-Command: TypeAlias = ReadSpan | Read | Append | Spawn | StartsRefused | Logged | Alarm | StandDown | Trim
+type Command = ReadSpan | Read | Append | Spawn | StartsRefused | Logged | Alarm | StandDown | Trim

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -15,7 +15,7 @@ from cronstable.model.admission import GROUP_SHARE, ParentOccurrence
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 
-Occurrence: TypeAlias = tuple[str, EpochSeconds]
+type Occurrence = tuple[str, EpochSeconds]
 
 AWAITED_BYTES_PER_JOB: Final = 4 * 1024
 """A wait names its parents only while its job's item is smaller than this, so that the item fits into one record."""

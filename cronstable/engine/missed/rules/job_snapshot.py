@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
@@ -16,8 +16,6 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job, Json
-
-T = TypeVar("T")
 
 ID_BYTES: Final = 5
 MAX_JOBS: Final = 120_000
@@ -161,7 +159,7 @@ class JobSetSnapshot(Struct, frozen=True):
         )
 
 
-def _join_ids(by_job: Mapping[bytes, T]) -> list[tuple[T, bytes]]:
+def _join_ids[T](by_job: Mapping[bytes, T]) -> list[tuple[T, bytes]]:
     """Return each value with the joined hashes of the jobs that have it."""
     groups: dict[T, list[bytes]] = {}
     for job, value in by_job.items():
@@ -169,5 +167,5 @@ def _join_ids(by_job: Mapping[bytes, T]) -> list[tuple[T, bytes]]:
     return [(value, b"".join(ids)) for value, ids in groups.items()]
 
 
-def _split_ids(groups: Iterable[tuple[T, bytes]]) -> dict[bytes, T]:
+def _split_ids[T](groups: Iterable[tuple[T, bytes]]) -> dict[bytes, T]:
     return {ids[i : i + ID_BYTES]: value for value, ids in groups for i in range(0, len(ids), ID_BYTES)}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Collection, Iterator
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from cronstable.model.clock import Seconds
 
@@ -21,10 +21,8 @@ If another node sends the job's recovery within this time, the alert can arrive 
 LIMIT: Final = 1000
 """The most reports that wait for one receiver."""
 
-T = TypeVar("T")
 
-
-class Backlog(Generic[T]):
+class Backlog[T]:
     """The reports that wait for one receiver. Only the oldest of each job is tried. Times are boot times."""
 
     def __init__(self) -> None:

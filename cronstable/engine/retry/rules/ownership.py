@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
 from enum import Enum
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -74,8 +74,8 @@ class UnlockRequest(Struct, frozen=True):
     """A request to release the lock. Its answer is ignored."""
 
 
-StoreRequest: TypeAlias = LockRequest | ReadTail | WriteRequest | UnlockRequest
-StoreAnswer: TypeAlias = LockResult | Tail | WriteResult | None
+type StoreRequest = LockRequest | ReadTail | WriteRequest | UnlockRequest
+type StoreAnswer = LockResult | Tail | WriteResult | None
 
 
 class ChangeResult(Enum):

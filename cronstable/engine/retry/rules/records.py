@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from enum import StrEnum
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct, field
 from msgspec.structs import astuple
@@ -158,8 +158,8 @@ class Handoff(Struct, frozen=True, rename="camel"):
     revoked_tokens: tuple[str, ...] = field(default=(), name="voids")
 
 
-OpenRecord: TypeAlias = Pending | Handoff
-RetryRecord: TypeAlias = Pending | Settled | Handoff
+type OpenRecord = Pending | Handoff
+type RetryRecord = Pending | Settled | Handoff
 
 
 def encode(record: RetryRecord) -> dict[str, Json]:
@@ -208,7 +208,7 @@ def decode(data: Mapping[str, Json]) -> RetryRecord | None:
             **{key: _parse_time(data.get(key)) for key in ("at", "notBefore", "armedAt")},
         }
         fields["scheduledAt"] = None if scheduled is None else round(_parse_time(scheduled))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     if decode_as(FailedRun, fields.get("failed")) is None:
         fields["failed"] = None

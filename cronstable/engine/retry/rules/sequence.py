@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import dataclasses
 from enum import Enum, auto
-from typing import TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -170,7 +169,7 @@ class SequenceEnded(Struct, frozen=True):
     is_passed_on: bool = False  # another node continues it
 
 
-RetryEvent: TypeAlias = (
+type RetryEvent = (
     Admitted
     | Failed
     | Succeeded
@@ -218,7 +217,7 @@ class GiveUp(Struct, frozen=True):
     """Action: treat the failure as permanent."""
 
 
-Action: TypeAlias = Nothing | Arm | Defer | Relaunch | Abandon | GiveUp
+type Action = Nothing | Arm | Defer | Relaunch | Abandon | GiveUp
 
 
 def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple[RetrySequence | None, Action]:

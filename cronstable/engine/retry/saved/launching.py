@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from attrs import define
 
@@ -25,7 +25,7 @@ from cronstable.engine.retry.saved.saving import SavedRetries
 from cronstable.engine.retry.saved.states import RetryState, SavedRetry
 from cronstable.system.background_tasks import BackgroundTasks
 
-HandleVerdict: TypeAlias = Callable[[LaunchVerdict], None]
+type HandleVerdict = Callable[[LaunchVerdict], None]
 
 _VERDICTS: Final = {Trace.UNREADABLE: LaunchVerdict.LATER, Trace.LOST: LaunchVerdict.UNKNOWN}
 

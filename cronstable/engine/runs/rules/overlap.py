@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -41,7 +40,7 @@ class QueueFull(Struct, frozen=True):
     waiting: LiveRun
 
 
-Overlap: TypeAlias = StartAlongside | SkipOverlap | Replace | Enqueue | QueueFull
+type Overlap = StartAlongside | SkipOverlap | Replace | Enqueue | QueueFull
 
 
 def decide_overlap(policy: ConcurrencyPolicy, live: Sequence[LiveRun], *, waiting: LiveRun | None = None) -> Overlap:

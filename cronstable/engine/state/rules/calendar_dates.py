@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -30,9 +30,9 @@ MAX_STORED_RANGES: Final = 3000
 RECORD_COST: Final = 8
 """The rest of a record takes as much room as so many ranges."""
 
-_Key: TypeAlias = tuple[str, str]
+type _Key = tuple[str, str]
 """The names of a calendar and of a time zone."""
-_Range: TypeAlias = tuple[EpochSeconds, EpochSeconds]
+type _Range = tuple[EpochSeconds, EpochSeconds]
 """A start and an end, which is not part of the range."""
 
 

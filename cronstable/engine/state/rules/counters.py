@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct, field
 from msgspec.structs import asdict
@@ -17,7 +17,7 @@ from cronstable.model.metrics import Histogram, JobMetrics
 SHARD_COUNT: Final = 16
 """The number of counter streams. One record for 10,000 jobs would be too large, and few jobs change at a time."""
 
-_Count: TypeAlias = Annotated[int, Meta(ge=0)]
+type _Count = Annotated[int, Meta(ge=0)]
 
 
 class _StoredMetrics(Struct):

@@ -7,7 +7,7 @@ import json
 import math
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 import msgspec.json
 from msgspec import Meta, Struct
@@ -75,7 +75,7 @@ _DECODER: Final = json.JSONDecoder(parse_float=_parse_finite, parse_constant=_pa
 def _parse(raw: bytes) -> object:
     try:
         return msgspec.json.decode(raw)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         # msgspec is several times faster, but rejects lone surrogates, which ``encode`` can write.
         return _DECODER.decode(raw.decode("utf-8-sig", "surrogatepass"))
 
@@ -84,7 +84,7 @@ def decode(raw: bytes) -> Mapping[str, Json] | None:
     """Return the data of a record, or None if it is corrupt or has an unknown version."""
     try:
         document = _parse(raw)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if not isinstance(document, dict) or document.get("schemaVersion") != SCHEMA_VERSION:
         return None
@@ -143,7 +143,7 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
     return {key: value for key, value in row.items() if value is not None}
 
 
-_Whole: TypeAlias = Annotated[float, Meta(gt=-1e30, lt=1e30)]
+type _Whole = Annotated[float, Meta(gt=-1e30, lt=1e30)]
 """A stored integer. Finite floats are accepted too, and truncated."""
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import to_builtins
 
@@ -19,7 +19,7 @@ REPORT: Final = "report/"
 MAX_TEXT: Final = 300
 """The most characters of a failure's reason that an entry keeps."""
 
-Recipient: TypeAlias = tuple[JobEvent, str]
+type Recipient = tuple[JobEvent, str]
 """An event, and the name of one of its reporters or ``ALERT``."""
 ALERT: Final = ""
 """Stands for the job's ``alert`` section, which has to count the failure."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Generator, Mapping
 from collections.abc import Set as AbstractSet
 from enum import Enum
-from typing import Final, Literal, TypeAlias, assert_never
+from typing import Final, Literal, assert_never
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -63,7 +63,7 @@ class SleepRequest(Struct, frozen=True):
     seconds: Seconds
 
 
-SlotRequest: TypeAlias = AcquireSlot | Adopt | ObserveSlot | RequestCancel | SleepRequest
+type SlotRequest = AcquireSlot | Adopt | ObserveSlot | RequestCancel | SleepRequest
 
 
 class SlotAnswer(Struct, frozen=True):
@@ -102,7 +102,7 @@ class SlotUnknown(Struct, frozen=True):
     """The store gave no usable answer. The slot is neither held nor known to be occupied."""
 
 
-AcquireResult: TypeAlias = Acquired | Occupied | HolderUnknown | SlotUnknown
+type AcquireResult = Acquired | Occupied | HolderUnknown | SlotUnknown
 
 
 class WhenOccupied(Enum):
@@ -257,7 +257,7 @@ class Regained(Struct, frozen=True):
     """A slot that seemed lost was renewed, so no other node held it in between."""
 
 
-Renewal: TypeAlias = SlotLost | Regained | None
+type Renewal = SlotLost | Regained | None
 
 
 def add_run(slot: Slot, entered: Acquired | None) -> Slot:

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Container, Iterable, Sequence
 from fnmatch import fnmatchcase
 from itertools import groupby, product
-from typing import Final, Literal, TypeAlias, get_args
+from typing import Final, Literal, get_args
 
 from msgspec import Struct
 
@@ -34,7 +34,7 @@ from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.documents.jobs import name_zone
 from cronstable_builtin.web.documents.planning import is_due_at
 
-_CellCount: TypeAlias = Literal["due", "done", "left_out", "not_done", "open", "unknown", "repaired", "made_up"]
+_CellCount = Literal["due", "done", "left_out", "not_done", "open", "unknown", "repaired", "made_up"]
 _CELL_COUNTS: Final[tuple[_CellCount, ...]] = get_args(_CellCount)
 _RANKS: Final = {standing: rank for rank, standing in enumerate(Standing)}
 _WEEK: Final = 7 * 86_400

@@ -3,12 +3,9 @@
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
-from typing import TypeVar
 
 from cronstable.api import ElectionContext, Host
 from cronstable.leadership import CasBackend, CasStore, LeaseTiming
-
-T = TypeVar("T")
 
 
 def make(context: ElectionContext, host: Host) -> CasBackend:
@@ -38,7 +35,7 @@ class SqliteStore(CasStore):
 
         return await self._transact(step)
 
-    async def _transact(self, step: Callable[[sqlite3.Connection], T]) -> T:
+    async def _transact[T](self, step: Callable[[sqlite3.Connection], T]) -> T:
         def call() -> T:
             # Each call has its own connection, so it shares nothing with a call that hangs.
             with closing(sqlite3.connect(self._path, timeout=self.timing.op_timeout)) as db, db:

@@ -3,12 +3,10 @@
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
-from typing import Any, TypeVar
+from typing import Any
 
 from cronstable.api import Document, Host, LeaseStore, StateStore, StoredRecord, StoreInfo, StoreUnavailable, Topology
 from cronstable.leadership import CasStore, LeaseTiming
-
-T = TypeVar("T")
 
 TIMEOUT = 5.0
 # AUTOINCREMENT never reuses an ID, so IDs can serve as the names of records and the versions of documents.
@@ -78,7 +76,7 @@ class SqliteState:
     async def _query(self, sql: str, *values: object) -> list[Any]:
         return await self.transact(lambda db: db.execute(sql, values).fetchall())
 
-    async def transact(self, step: Callable[[sqlite3.Connection], T]) -> T:
+    async def transact[T](self, step: Callable[[sqlite3.Connection], T]) -> T:
         """Run ``step`` in a thread, in one transaction."""
 
         def call() -> T:

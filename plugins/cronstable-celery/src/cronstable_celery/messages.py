@@ -6,7 +6,7 @@ order. A line from the client is a list of replies.
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct, field
 
@@ -62,7 +62,7 @@ class Locate(Struct, tag=True):
     ids: list[str]
 
 
-Request: TypeAlias = Publish | Describe | Revoke | Read | Locate
+type Request = Publish | Describe | Revoke | Read | Locate
 
 
 class Batch(Struct):

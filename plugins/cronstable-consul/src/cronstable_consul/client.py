@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from email.utils import parsedate_to_datetime
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -13,8 +13,6 @@ from msgspec import Struct, field
 
 from cronstable.api import Host, HttpResponse, Seconds, StoreFull, TlsLoader
 from cronstable_consul.settings import Settings
-
-T = TypeVar("T")
 
 MAX_BODY: Final = 512 * 1024
 """Consul's default limit for a transaction. Above it, Consul may hang up without giving the reason."""
@@ -141,7 +139,7 @@ class Client:
         return token
 
 
-def _decode(response: HttpResponse, kind: type[T]) -> T:
+def _decode[T](response: HttpResponse, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(response.content, type=kind)
     except (msgspec.DecodeError, ValueError) as error:

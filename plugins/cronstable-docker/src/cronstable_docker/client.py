@@ -13,7 +13,7 @@ import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from email.utils import parsedate_to_datetime
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import quote, urlencode
 
 import anyio
@@ -23,8 +23,6 @@ from cronstable.api import Clock, RunnerUnavailable, Seconds
 from cronstable_docker.address import Address
 from cronstable_docker.connection import ConnectionBroke, NotSent, Response, send
 from cronstable_docker.objects import Container, Event, Item, Message
-
-T = TypeVar("T")
 
 TIMEOUT: Final[Seconds] = 15.0
 SLOW_TIMEOUT: Final[Seconds] = 300.0
@@ -97,7 +95,7 @@ class Engine:
             try:
                 major, minor = min(tuple(map(int, headers["api-version"].split("."))), NEWEST_API)
                 now = parsedate_to_datetime(headers["date"])
-            except (KeyError, ValueError):
+            except KeyError, ValueError:
                 raise NotSent(f"the server at {self.address} is not a Docker engine") from None
             self._prefix, self.is_podman = f"/v{major}.{minor}", "libpod-api-version" in headers
             return int(now.timestamp())
@@ -130,11 +128,11 @@ class Engine:
 
     # -- objects ------------------------------------------------------------------------------------------------------
 
-    async def fetch(self, path: str, kind: type[T], **query: object) -> T:
+    async def fetch[T](self, path: str, kind: type[T], **query: object) -> T:
         """Return an object or a list."""
         return decode(await self.call("GET", path, timeout=TIMEOUT, **query), kind)
 
-    async def get(self, path: str, kind: type[T]) -> T | None:
+    async def get[T](self, path: str, kind: type[T]) -> T | None:
         """Return an object, or None if the engine does not have it."""
         try:
             return await self.fetch(path, kind)
@@ -192,7 +190,7 @@ class Engine:
         return None
 
 
-def decode(content: bytes, kind: type[T]) -> T:
+def decode[T](content: bytes, kind: type[T]) -> T:
     """Decode an answer of the engine."""
     try:
         return msgspec.json.decode(content, type=kind)
@@ -200,7 +198,7 @@ def decode(content: bytes, kind: type[T]) -> T:
         raise RunnerUnavailable("the engine's answer cannot be read") from None
 
 
-async def repeat_in_outage(call: Callable[[], Awaitable[T]], clock: Clock) -> T:
+async def repeat_in_outage[T](call: Callable[[], Awaitable[T]], clock: Clock) -> T:
     """Repeat a call for some seconds while the engine does not answer, as during its restart."""
     for _ in range(OUTAGE_TRIES - 1):
         try:

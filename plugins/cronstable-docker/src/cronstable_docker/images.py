@@ -104,7 +104,7 @@ async def _ask_helper(helper: str, registry: str, host: Host) -> dict[str, str]:
         if end.exit_code != 0 and b"credentials not found" in end.output:
             return {}
         answer = msgspec.json.decode(end.output, type=_HelperAnswer)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise NoCredentials(f"{program} gave no credentials; try `echo {registry} | {program} get`") from None
     if answer.username == "<token>":
         return {"identitytoken": answer.secret}

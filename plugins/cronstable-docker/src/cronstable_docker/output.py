@@ -6,15 +6,15 @@ import struct
 from collections.abc import Awaitable, Callable
 from itertools import groupby
 from operator import itemgetter
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import anyio
 
 from cronstable.api import RunnerUnavailable, Seconds, TransferLimit, WriteOutput
 from cronstable_docker.connection import Response
 
-Stream: TypeAlias = Literal["stdout", "stderr"]
-Source: TypeAlias = Callable[[WriteOutput], Awaitable[None]]
+type Stream = Literal["stdout", "stderr"]
+type Source = Callable[[WriteOutput], Awaitable[None]]
 
 IDLE_CHECK: Final[Seconds] = 2.0
 """How often the state of a silent run is read. A stream can be dead without an error."""

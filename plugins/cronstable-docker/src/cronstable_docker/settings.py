@@ -102,7 +102,8 @@ def parse(section: Mapping[str, Any]) -> Settings:
     if "mem_limit" in section:
         keys["mem_limit"] = _parse_memory(section["mem_limit"])
     work = json.dumps({key: value for key, value in section.items() if key not in ("host", "tls")}, sort_keys=True)
-    return Settings(**keys | {"tls": tls, "digest": hashlib.sha256(work.encode()).hexdigest()})
+    keys |= {"tls": tls, "digest": hashlib.sha256(work.encode()).hexdigest()}
+    return Settings(**keys)
 
 
 def is_node_local(settings: Settings) -> bool:

@@ -243,7 +243,7 @@ class Gateway:
             return f"{text}; if etcd demands a client certificate, check {self._where}.tls.cert and its CA"
         return text
 
-    async def _decode_messages(self, lines: AsyncIterator[bytes]) -> AsyncGenerator[Mapping[str, Json], None]:
+    async def _decode_messages(self, lines: AsyncIterator[bytes]) -> AsyncGenerator[Mapping[str, Json]]:
         async for line in lines:
             try:
                 yield _unwrap(wire.parse_object(line))
@@ -361,7 +361,7 @@ def _unwrap(body: Mapping[str, Json]) -> Mapping[str, Json]:
 def _parse_date(text: str | None) -> float | None:
     try:
         return None if text is None else parsedate_to_datetime(text).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 from urllib.parse import quote
 
 from msgspec import Meta, Struct, ValidationError, convert
@@ -15,8 +15,6 @@ from cronstable_etcd.wire import Answer, Comparison, KeyValue, Operation
 
 MAX_NAME_LENGTH: Final = 200
 """Maximum number of characters shown of a leader key that another program wrote."""
-
-T = TypeVar("T")
 
 
 class _Fence(Struct, frozen=True):
@@ -196,11 +194,11 @@ def _decode_term(entry: KeyValue, mark: str) -> LeaseRecord | None:
     return LeaseRecord(Holder.parse(term.holder), term.fence, term.nonce, term.ttl, None, mark) if term else None
 
 
-def _load(data: bytes, kind: type[T]) -> T | None:
+def _load[T](data: bytes, kind: type[T]) -> T | None:
     # Names may contain lone surrogates, which msgspec's own parser rejects.
     try:
         return convert(json.loads(data), kind)
-    except (ValueError, ValidationError, RecursionError):
+    except ValueError, ValidationError, RecursionError:
         return None
 
 

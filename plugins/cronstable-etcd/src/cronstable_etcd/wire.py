@@ -8,16 +8,14 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Mapping
-from typing import TypeAlias, TypeVar
 
 import msgspec
 from msgspec import Struct
 
 from cronstable.api import Json
 
-Operation: TypeAlias = Mapping[str, Json]
-Comparison: TypeAlias = Mapping[str, Json]
-T = TypeVar("T")
+type Operation = Mapping[str, Json]
+type Comparison = Mapping[str, Json]
 
 
 class Malformed(Exception):
@@ -154,7 +152,7 @@ def decode_answer(body: Mapping[str, Json], at: float | None) -> Answer:
     return Answer(result.succeeded is True, result.header.revision, found, counts, at)
 
 
-def convert(value: object, kind: type[T]) -> T:
+def convert[T](value: object, kind: type[T]) -> T:
     """Convert parsed JSON to ``kind``, accepting numbers written as strings. Raises ``Malformed``."""
     try:
         return msgspec.convert(value, kind, strict=False)
@@ -166,7 +164,7 @@ def parse_object(data: bytes) -> Mapping[str, Json]:
     """Parse a JSON object. Raises ``Malformed``."""
     try:
         value = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Malformed("the answer is not JSON") from None
     if not isinstance(value, dict):
         raise Malformed("the answer is not a JSON object")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -23,7 +23,7 @@ class Link(Struct, frozen=True):
     path: KeyPath
 
 
-Links: TypeAlias = Mapping[str, Link]
+type Links = Mapping[str, Link]
 """The parents of one job, by name."""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
@@ -24,8 +24,7 @@ LOCK_POLL_INTERVAL: Final = 0.02
 _BARE_MOUNT_POINT: Final = frozenset({errno.ENOENT, errno.EACCES, errno.EPERM, errno.EROFS})
 """The errors of a directory on which nothing is mounted."""
 
-R = TypeVar("R")
-_Failure: TypeAlias = OSError | LockLostError | TooLateError
+type _Failure = OSError | LockLostError | TooLateError
 
 
 class _Failed(Struct, frozen=True):
@@ -67,7 +66,7 @@ class Access:
         self.acquisitions = 0
         self.waited: Seconds = 0.0
 
-    async def run_locked(self, operation: str, paths: LockedPaths, body: Callable[[Section], R]) -> R:
+    async def run_locked[R](self, operation: str, paths: LockedPaths, body: Callable[[Section], R]) -> R:
         """Run ``body`` under the lock of ``paths``, retrying busy locks and transient errors until the timeout.
 
         ``body`` may run more than once, so it must recognise its own earlier write.
@@ -102,11 +101,11 @@ class Access:
                 retries_left -= 1
                 await self._recover(operation, paths.file, result.error, retries_left, written)
 
-    async def run_unlocked(self, operation: str, path: str, call: Callable[[], R]) -> R:
+    async def run_unlocked[R](self, operation: str, path: str, call: Callable[[], R]) -> R:
         """Run a read or a cleanup once, without a lock."""
         return await self.run_attempt(operation, path, lambda attempt: call())
 
-    async def run_attempt(self, operation: str, path: str, call: Callable[[Attempt], R]) -> R:
+    async def run_attempt[R](self, operation: str, path: str, call: Callable[[Attempt], R]) -> R:
         """Run ``call`` once, without a lock. It must call ``Attempt.commit`` before it makes a write visible."""
         deadline = self._host.clock.now().boot + self._op_timeout
         attempt = Attempt(self._host.clock, deadline)
@@ -166,7 +165,7 @@ class Access:
         elif error.errno != errno.ESTALE or retries_left < 0:
             raise self._build_error(operation, path, self._describe(error), written)
 
-    async def _run_in_thread(self, call: Callable[[], R], deadline: float) -> R | _Failed:
+    async def _run_in_thread[R](self, call: Callable[[], R], deadline: float) -> R | _Failed:
         """Run ``call`` in a thread and return its result or error. Raise ``TimeoutError`` at the deadline."""
 
         def catch_errors() -> R | _Failed:

@@ -52,7 +52,7 @@ def verify_checksum(file: bytes) -> Payload | Damaged:
     try:
         fields = json.loads(file[start + 1 :])
         trailer = convert(fields, _Trailer)
-    except (ValueError, ValidationError, RecursionError):
+    except ValueError, ValidationError, RecursionError:
         return Damaged("the last line is not a checksum")
     data, digest = file[:start], fields.pop("sha256", None)
     if digest != _compute_digest(fields, data):

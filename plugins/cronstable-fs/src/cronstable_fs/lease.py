@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from cronstable.api import (
     Appended,
@@ -37,8 +37,6 @@ if TYPE_CHECKING:
 
 LANE: Final = "cronstable-fs"
 """The election's own thread lane, so that it never queues behind slow reads."""
-
-R = TypeVar("R")
 
 
 class FilesystemLeaseStore:
@@ -388,10 +386,10 @@ class FilesystemLeaseStore:
         except FileNotFoundError:
             self._access.restore_directories()
 
-    async def _run_locked(self, operation: str, body: Callable[[Section], R]) -> R:
+    async def _run_locked[R](self, operation: str, body: Callable[[Section], R]) -> R:
         return await self._access.run_locked(operation, self._place, body)
 
-    async def _run_with_reserve(self, operation: str, body: Callable[[Section], R]) -> R:
+    async def _run_with_reserve[R](self, operation: str, body: Callable[[Section], R]) -> R:
         """Run ``body`` under the lock. If the disk is full, free the claim log's reserve and run it again."""
 
         def retry(section: Section) -> R:
@@ -404,7 +402,7 @@ class FilesystemLeaseStore:
 
         return await self._run_locked(operation, retry)
 
-    async def _run_unlocked(self, operation: str, call: Callable[[], R]) -> R:
+    async def _run_unlocked[R](self, operation: str, call: Callable[[], R]) -> R:
         return await self._access.run_unlocked(operation, self._layout.lease, call)
 
 

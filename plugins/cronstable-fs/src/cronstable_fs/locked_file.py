@@ -10,15 +10,13 @@ import contextlib
 import os
 from collections.abc import Callable, Iterator
 from enum import Enum
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
 from cronstable.api import Clock, FileSystem
 from cronstable_fs import disk
 from cronstable_fs.layout import LockedPaths
-
-R = TypeVar("R")
 
 
 class Busy(Enum):
@@ -78,7 +76,7 @@ class Section:
         self._temporary = os.path.join(paths.tmp, f"{unique}.tmp")
         self._platform = platform
 
-    def run(self, body: Callable[[Section], R]) -> R | Busy:
+    def run[R](self, body: Callable[[Section], R]) -> R | Busy:
         """Call ``body`` under the lock, or return ``BUSY`` at once if the lock is taken. Raises ``OSError``."""
         self._attempt.check_deadline()
         with disk.closing(self._fs, self._open_lock()) as fd:

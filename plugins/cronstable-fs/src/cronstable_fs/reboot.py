@@ -69,12 +69,12 @@ class RebootMarkFiles:
     def _list(self, directory: str) -> list[str]:
         try:
             return self._fs.listdir(directory)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return []
 
 
 def _decode(data: bytes | None) -> _Mark:
     try:
         return convert(json.loads(data or b"{}"), _Mark)
-    except (ValueError, ValidationError, RecursionError):
+    except ValueError, ValidationError, RecursionError:
         return _Mark()

@@ -59,7 +59,7 @@ def decode_process_lock(data: bytes | None) -> ProcessLock | None:
     """Return the process lock that a lease file refers to, or None if the reference is missing or damaged."""
     try:
         return convert(json.loads(data or b"{}")["life"], ProcessLock)
-    except (KeyError, TypeError, ValueError, ValidationError, RecursionError):
+    except KeyError, TypeError, ValueError, ValidationError, RecursionError:
         return None
 
 

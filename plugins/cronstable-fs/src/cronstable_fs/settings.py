@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import StrEnum
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct, convert
 
 from cronstable.api import Capability, InvalidSettings, Problem, Seconds, Section
-
-T = TypeVar("T")
 
 CAPABILITIES = frozenset(
     {
@@ -48,7 +46,7 @@ def parse(section: Section) -> FilesystemSettings:
     return convert_section(section, FilesystemSettings, "name a directory on a mount that every node shares")
 
 
-def convert_section(section: Section, settings: type[T], path_hint: str) -> T:
+def convert_section[T](section: Section, settings: type[T], path_hint: str) -> T:
     """Check the texts, which variables may have changed since the schema saw them, and convert the section."""
     given = {key: value for key, value in section.items() if value is not None}
     if problems := list(_check_texts(given, path_hint)):

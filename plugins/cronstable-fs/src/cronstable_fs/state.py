@@ -7,7 +7,7 @@ import os.path
 import sys
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from cronstable.api import (
     Damage,
@@ -48,8 +48,6 @@ SWEEP_AGE: Final = 86_400.0
 """Age in seconds at which ``open`` removes temporary files. ``cronstable state check`` reports them earlier."""
 DEFAULT_TTL: Final = 30.0
 """The ttl in seconds for a lease file that stores none."""
-
-R = TypeVar("R")
 
 
 def make(config: object, host: Host) -> FilesystemStateStore:
@@ -320,7 +318,7 @@ class FilesystemStateStore:
         with disk.create_temporary(self._access.fs, scratch, b""):
             return self._access.fs.mtime(scratch)
 
-    async def _run_with_recovery(self, operation: str, call: Callable[[Attempt], R]) -> R:
+    async def _run_with_recovery[R](self, operation: str, call: Callable[[Attempt], R]) -> R:
         """Run ``call`` in a thread, recreating missing directories and retrying stale file handles.
 
         EEXIST is retried too. GlusterFS reports it, and undoes the mkdir, if another host looks up a new directory.

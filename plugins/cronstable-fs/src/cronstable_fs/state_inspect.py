@@ -6,7 +6,7 @@ import contextlib
 import os
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -27,7 +27,7 @@ class DamagedRecord(Struct, frozen=True):
     detail: str
 
 
-Check: TypeAlias = Callable[[float, bool], "Iterator[Damage | DamagedRecord]"]
+type Check = Callable[[float, bool], Iterator[Damage | DamagedRecord]]
 """A check of one part of the store. It takes the file server's time and whether to repair."""
 
 OWNER_REMEDY: Final = "this is no damage: give the state directory to the daemon's user with `chown -R`"

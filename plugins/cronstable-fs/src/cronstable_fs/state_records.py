@@ -104,7 +104,7 @@ class StreamFiles:
             attempt.written = False
             try:
                 linked.append(self._link(attempt, stream, records[stream], marks[stream]))
-            except (NoLinksError, OSError):
+            except NoLinksError, OSError:
                 if attempt.written:  # by this stream's link
                     raise
                 # A single append recovers from this error, or reports it.

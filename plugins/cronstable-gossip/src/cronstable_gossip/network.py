@@ -261,7 +261,7 @@ class TlsNetwork:
         try:
             with anyio.fail_after(self._timeouts.timeout):
                 body = await read_body(request.content)
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             return web.Response(status=408)
         except BadReport:
             return web.Response(status=413)

@@ -126,7 +126,7 @@ def parse_stats(header: str) -> Mapping[str, float]:
     """Return the valid values in a node stats header."""
     try:
         data = read_object(header.encode(), MAX_STATS_BYTES)
-    except (BadReport, UnicodeEncodeError):
+    except BadReport, UnicodeEncodeError:
         data = {}
     stats = {key: _convert_or_none(data.get(key), _Number) for key in NODE_STATS}
     return MappingProxyType({key: float(value) for key, value in stats.items() if value is not None})

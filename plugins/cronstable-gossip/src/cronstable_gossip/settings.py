@@ -159,7 +159,7 @@ def parse_mesh(section: Mapping[str, Json]) -> MeshSettings | None:
     own = name.strip() if isinstance(name, str) and name.strip() else None
     try:
         exchange = read(section, own or "")
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         # ``check_mesh`` reports the mistake with its location.
         return None
     seconds = float(timeout) if isinstance(timeout, int | float) else 10.0

@@ -6,7 +6,7 @@ import os
 import ssl
 import tempfile
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -25,7 +25,7 @@ MAX_FILE_BYTES: Final = 64 << 20
 READ_TIMEOUT: Seconds = 5.0
 SERVICE_ACCOUNT: Final = "/var/run/secrets/kubernetes.io/serviceaccount"
 
-Watch: TypeAlias = Callable[[Iterable[str]], set[str]]
+type Watch = Callable[[Iterable[str]], set[str]]
 """The function that ``Reloading`` passes to its loader."""
 
 
@@ -87,7 +87,7 @@ class Access:
         path = os.path.join(self._pod.account, "namespace")
         try:
             text = await self._host.threads.run(lambda: _read_text(path), timeout=READ_TIMEOUT, lane=LANE)
-        except (TimeoutError, PluginError):
+        except TimeoutError, PluginError:
             text = ""
         if not text.strip():
             raise PluginError(

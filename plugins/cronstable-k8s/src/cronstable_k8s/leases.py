@@ -6,7 +6,7 @@ import json
 import math
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing, asynccontextmanager
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import quote, urlencode
 
 from msgspec import Struct, ValidationError
@@ -36,7 +36,7 @@ class Conflict(Struct, frozen=True):
     """The write was rejected because the Lease changed after it was read."""
 
 
-ReadResult: TypeAlias = Lease | Absent
+type ReadResult = Lease | Absent
 
 
 class Denied(StoreUnavailable):
@@ -169,7 +169,7 @@ class LeaseClient:
         return StoreUnavailable(text, ambiguous=method in WRITE_METHODS and answer.status >= 500)
 
 
-async def _decode_events(lines: AsyncIterator[bytes]) -> AsyncGenerator[ReadResult, None]:
+async def _decode_events(lines: AsyncIterator[bytes]) -> AsyncGenerator[ReadResult]:
     async for line in lines:
         try:
             event = json.loads(line)
@@ -181,14 +181,14 @@ async def _decode_events(lines: AsyncIterator[bytes]) -> AsyncGenerator[ReadResu
             elif kind != "BOOKMARK":
                 # An ERROR event, such as 410 for an expired version. The caller reads the Lease again.
                 return
-        except (ValueError, KeyError, TypeError, RecursionError, ValidationError):
+        except ValueError, KeyError, TypeError, RecursionError, ValidationError:
             raise StoreUnavailable("a watch was answered with something else") from None
 
 
 def _decode_lease(answer: HttpResponse) -> Lease:
     try:
         return Lease.of(json.loads(answer.content), parse_http_date(answer.headers.get("date")))
-    except (ValueError, RecursionError, ValidationError):
+    except ValueError, RecursionError, ValidationError:
         raise StoreUnavailable("the apiserver answered with something that is not a Lease", ambiguous=True) from None
 
 

@@ -10,7 +10,7 @@ import json
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct, ValidationError, convert
 
@@ -39,8 +39,6 @@ MAX_FENCE: Final = 2**62
 
 RELEASED_SPEC: Final = {"holderIdentity": None, "acquireTime": None, "renewTime": None}
 """The spec fields that a release removes. The duration and the transition count are kept."""
-
-T = TypeVar("T")
 
 
 class _Metadata(Struct, frozen=True, rename="camel"):
@@ -169,15 +167,15 @@ def parse_http_date(text: str | None) -> float | None:
     """Return the Unix time of a ``Date`` header, or None if it is missing or invalid."""
     try:
         return None if text is None else parsedate_to_datetime(text).timestamp()
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         return None
 
 
-def coerce(value: object, kind: type[T], default: T) -> T:
+def coerce[T](value: object, kind: type[T], default: T) -> T:
     """Return ``value`` as ``kind``, or ``default`` if it has another type. Use it for fields that may be damaged."""
     try:
         return convert(value, kind)
-    except (ValidationError, UnicodeEncodeError):  # msgspec raises the latter for a lone surrogate
+    except ValidationError, UnicodeEncodeError:  # msgspec raises the latter for a lone surrogate
         return default
 
 
@@ -185,7 +183,7 @@ def parse_object(text: str | bytes | None) -> Mapping[str, Json]:
     """Parse a JSON object. Return an empty one if ``text`` is missing or invalid."""
     try:
         return _as_mapping(json.loads(text or "{}"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
 
 

@@ -8,7 +8,7 @@ import math
 import zlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final
 
 import anyio
 from msgspec import Struct
@@ -37,8 +37,6 @@ from cronstable_k8s import reboot_marks as marks
 from cronstable_k8s.leases import Absent, Denied, LeaseClient, NotAllowed, ReadResult
 from cronstable_k8s.record import Lease
 
-R = TypeVar("R")
-
 MAX_TRIES: Final = 8
 """Maximum number of tries per update. A write is repeated only if another writer came first."""
 
@@ -62,20 +60,20 @@ MAX_ENTRY_BYTES: Final = 1 << 20
 LEASE_IS_FULL: Final = "the annotations of the Lease have no room; start fewer runs per minute, or use the etcd backend"
 
 
-class Write(Struct, Generic[R], frozen=True):
+class Write[R](Struct, frozen=True):
     """A decision to write ``body``. ``then`` computes the call's result from the updated Lease."""
 
     body: Mapping[str, Json]
     then: Callable[[Lease], R]
 
 
-class Answer(Struct, Generic[R], frozen=True):
+class Answer[R](Struct, frozen=True):
     """A decision to return ``value`` without writing."""
 
     value: R
 
 
-Decision: TypeAlias = Write[R] | Answer[R]
+type Decision[R] = Write[R] | Answer[R]
 
 
 class KubernetesLeaseStore:
@@ -346,7 +344,7 @@ class KubernetesLeaseStore:
 
     # -- writing
 
-    async def _update(self, decide: Callable[[ReadResult], Decision[R]], *, fresh: bool = False) -> R:
+    async def _update[R](self, decide: Callable[[ReadResult], Decision[R]], *, fresh: bool = False) -> R:
         """Apply ``decide`` to the Lease with compare-and-swap, retrying on conflict.
 
         A write may start from the cached Lease, because the apiserver rejects a stale one with 409. A decision not to
@@ -442,12 +440,12 @@ def _decode_time(text: str) -> float:
     """Return the Unix time at which an entry was written, or 0 if it is damaged."""
     try:
         return float(json.loads(text)[0])
-    except (ValueError, TypeError, LookupError, OverflowError, RecursionError):
+    except ValueError, TypeError, LookupError, OverflowError, RecursionError:
         return 0.0
 
 
 def _unpack(text: str) -> bytes | None:
     try:
         return zlib.decompressobj().decompress(base64.b64decode(json.loads(text)[1]), MAX_ENTRY_BYTES)
-    except (ValueError, TypeError, LookupError, RecursionError, zlib.error):
+    except ValueError, TypeError, LookupError, RecursionError, zlib.error:
         return None

@@ -88,7 +88,7 @@ class Cluster:
             headers = {"authorization": "Bearer admin-token"}
             connection.request("GET", "/api/v1/namespaces/default", headers=headers)
             return connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
         finally:
             connection.close()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from cronstable.api import Host, Line, Seconds, StoredLog
 from cronstable_logs import rows
@@ -14,7 +14,6 @@ from cronstable_logs.location import SMALL_BLOCK, Location, Part, count_lines, i
 from cronstable_logs.names import MAX_ID_LENGTH, LogName, encode_id, encode_job
 from cronstable_logs.writers import Writers
 
-_T = TypeVar("_T")
 TIMEOUT: Final[Seconds] = 60.0
 _KNOWN_RUNS: Final = 1000
 _MAX_MOVES: Final = 5
@@ -94,7 +93,7 @@ class Reader:
         copies = ((each, each.list_parts(name)) for each in self._locations)
         return next((copy for copy in copies if copy[1]), (self._locations[0], []))
 
-    async def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line], None]:
+    async def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line]]:
         if (short := self._short) is not None and short[0] is log:
             if lines := rows.parse_lines(rows.skip_through(short[1], after)):
                 yield lines
@@ -120,7 +119,7 @@ class Reader:
             return
         raise StoreFailure(errno.ENOENT, "the log was removed while it was being read")
 
-    async def _call(self, call: Callable[[], _T]) -> _T:
+    async def _call[T](self, call: Callable[[], T]) -> T:
         try:
             return await self._host.threads.run(call, timeout=TIMEOUT, lane="logs-read")
         except OSError as error:

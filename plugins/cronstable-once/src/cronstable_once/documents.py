@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 import msgspec
@@ -17,9 +17,6 @@ TRY_TIMEOUT: Final[Seconds] = 10.0
 PATIENCE: Final[Seconds] = 15.0
 """How long a failed operation is tried again."""
 RETRY_PAUSE: Final[Seconds] = 0.5
-
-T = TypeVar("T")
-D = TypeVar("D", bound=msgspec.Struct)
 
 
 class Documents:
@@ -43,11 +40,13 @@ class Documents:
         """Return the names of the documents that begin with ``prefix``."""
         return await self._retry(lambda store: store.documents(prefix), PATIENCE)
 
-    async def read(self, name: str, kind: type[D], patience: Seconds = PATIENCE) -> D:
+    async def read[D: msgspec.Struct](self, name: str, kind: type[D], patience: Seconds = PATIENCE) -> D:
         """Return a document."""
         return await self.change(name, kind, lambda stored: stored, patience)
 
-    async def change(self, name: str, kind: type[D], apply: Callable[[D], D], patience: Seconds = PATIENCE) -> D:
+    async def change[D: msgspec.Struct](
+        self, name: str, kind: type[D], apply: Callable[[D], D], patience: Seconds = PATIENCE
+    ) -> D:
         """Replace a document with the result of ``apply`` atomically, and return that result.
 
         Each try begins with a read. After a lost answer, ``apply`` therefore sees whether its write took effect.
@@ -64,7 +63,7 @@ class Documents:
 
         return await self._retry(swap, patience)
 
-    async def _retry(self, call: Callable[[StateStore], Awaitable[T]], patience: Seconds) -> T:
+    async def _retry[T](self, call: Callable[[StateStore], Awaitable[T]], patience: Seconds) -> T:
         clock = self._configured.clock
         deadline = clock.now().boot + patience
         while True:
@@ -75,14 +74,14 @@ class Documents:
                     raise
             await clock.sleep(RETRY_PAUSE)
 
-    async def _try(self, call: Callable[[StateStore], Awaitable[T]]) -> T:
+    async def _try[T](self, call: Callable[[StateStore], Awaitable[T]]) -> T:
         try:
             with anyio.move_on_after(TRY_TIMEOUT):
                 if self._store is None:
                     opened, _ = await self._stack.enter_async_context(self._configured.open(self._log))
                     self._store = opened
                 return await call(self._store)
-        except (StoreUnavailable, CallRefused):
+        except StoreUnavailable, CallRefused:
             raise
         except Exception as error:
             # A store's defect must not reach the caller as a failure of the work. Its text may hold a secret.
@@ -90,7 +89,7 @@ class Documents:
         raise StoreUnavailable(f"no answer within {TRY_TIMEOUT:g} s", ambiguous=True)
 
 
-def _decode(name: str, data: bytes, kind: type[D]) -> D:
+def _decode[D: msgspec.Struct](name: str, data: bytes, kind: type[D]) -> D:
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

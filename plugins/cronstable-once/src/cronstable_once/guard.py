@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from datetime import datetime, timedelta
 from types import TracebackType
-from typing import Any, Final, ParamSpec, TypeVar, overload
+from typing import Any, Final, overload
 
 import anyio
 
@@ -21,9 +21,6 @@ from cronstable_once.records import Outcome
 from cronstable_once.request import Request, build_request
 from cronstable_once.threads import require_real_threads, wait_for
 from cronstable_once.times import DEFAULT_TOLERANCE
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 _entered: Final[ContextVar[tuple[tuple[Guard, Call], ...]]] = ContextVar("cronstable_once", default=())
 """The blocks that the current thread or task is in, innermost last."""
@@ -90,10 +87,12 @@ class Guard:
         self._configured = configured
 
     @overload
-    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, Coroutine[Any, Any, R | None]]: ...
+    def __call__[**P, R](
+        self, function: Callable[P, Coroutine[Any, Any, R]]
+    ) -> Callable[P, Coroutine[Any, Any, R | None]]: ...
     @overload
-    def __call__(self, function: Callable[P, R]) -> Callable[P, R | None]: ...
-    def __call__(self, function: Callable[P, Any]) -> Callable[P, Any]:
+    def __call__[**P, R](self, function: Callable[P, R]) -> Callable[P, R | None]: ...
+    def __call__[**P](self, function: Callable[P, Any]) -> Callable[P, Any]:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError("a generator runs after its call has returned; use a `with` block inside it")
 

@@ -154,4 +154,4 @@ def format_table(rows: Sequence[Row]) -> str:
         duration = "-" if row.duration is None else f"{row.duration:.1f}s"
         lines.append((row.job, row.scheduled_at, row.outcome, row.node or "-", duration, row.detail or ""))
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    return "\n".join("  ".join(map(str.ljust, line, widths)).rstrip() for line in lines)
+    return "\n".join("  ".join(map(str.ljust, line, widths, strict=True)).rstrip() for line in lines)

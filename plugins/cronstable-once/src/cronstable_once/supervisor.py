@@ -91,7 +91,7 @@ def _list_descendants() -> list[psutil.Process]:
     """Return the processes below this one. Without /proc, none is found."""
     try:
         return psutil.Process().children(recursive=True)
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return []
 
 

@@ -18,13 +18,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from importlib import import_module
 from types import ModuleType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import anyio
 
 from cronstable.api import Seconds
-
-T = TypeVar("T")
 
 EXIT_POLLS: Final = 5000
 EXIT_POLL_INTERVAL: Final = 0.001
@@ -55,7 +53,7 @@ def create_future() -> Future[Any]:
     return future
 
 
-def wait_for(future: Future[T]) -> T:
+def wait_for[T](future: Future[T]) -> T:
     """Block until the future is done, and return its result. Under gevent, the other greenlets run meanwhile."""
     if (gevent := _find_gevent()) is not None:
         loop, done = gevent.get_hub().loop, import_module("gevent.event").Event()
@@ -65,7 +63,7 @@ def wait_for(future: Future[T]) -> T:
     return future.result()
 
 
-def run_in_thread(function: Callable[[], T]) -> Future[T]:
+def run_in_thread[T](function: Callable[[], T]) -> Future[T]:
     """Call ``function`` in a new daemon thread."""
     require_real_threads()
     future: Future[T] = create_future()
@@ -91,7 +89,7 @@ def run_in_thread(function: Callable[[], T]) -> Future[T]:
     return future
 
 
-def run_loop(function: Callable[[], Awaitable[T]]) -> T:
+def run_loop[T](function: Callable[[], Awaitable[T]]) -> T:
     """Await ``function`` in a new event loop of this thread. Under gevent, the thread's hub runs while it waits."""
     if _find_gevent() is None:
         return anyio.run(function)
@@ -99,7 +97,7 @@ def run_loop(function: Callable[[], Awaitable[T]]) -> T:
     return anyio.run(function, backend_options={"loop_factory": lambda: asyncio.SelectorEventLoop(selector)})
 
 
-def _call_with_hub(gevent: ModuleType, function: Callable[[], T]) -> T:
+def _call_with_hub[T](gevent: ModuleType, function: Callable[[], T]) -> T:
     """Give this thread a hub while it calls ``function``, and close the hub's descriptors afterwards."""
     hub = gevent.get_hub()
     try:
@@ -122,7 +120,7 @@ class PlainThreads(ThreadPoolExecutor):
     gunicorn worker, still finishes its job and has to store the result.
     """
 
-    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+    def submit[T](self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         return run_in_thread(lambda: fn(*args, **kwargs))
 
 

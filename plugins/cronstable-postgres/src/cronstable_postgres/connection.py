@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 import psycopg
@@ -32,7 +32,6 @@ from cronstable_postgres.tables import SETUP_HINT, ensure_tables
 if TYPE_CHECKING:
     from cronstable.api import Host
 
-T = TypeVar("T")
 
 FILE_TIMEOUT: Final[Seconds] = 5.0
 HEAD_START: Final[Seconds] = 0.2
@@ -60,7 +59,7 @@ WHERE name <> 'tcp_user_timeout' OR 'tcp_keepalives_count' IN (SELECT name FROM 
 
 
 class _Driver(AsyncConnection[TupleRow]):
-    async def wait(self, gen: PQGen[T], interval: float = 60.0, *args: Any, **kwargs: Any) -> T:
+    async def wait[T](self, gen: PQGen[T], interval: float = 60.0, *args: Any, **kwargs: Any) -> T:
         """Wait like psycopg, but send no cancel request when the task is cancelled.
 
         That request can hang on a silent server. It also ends a commit's wait for the synchronous standby, which
@@ -194,7 +193,7 @@ def _get_option(driver: AsyncConnection[TupleRow], name: bytes) -> bytes | None:
 async def _build_conninfo(settings: Settings, host: Host) -> str:
     try:
         options = {**conninfo_to_dict(settings.url), **settings.parameters, "client_encoding": "UTF8"}
-    except (psycopg.Error, UnicodeError):
+    except psycopg.Error, UnicodeError:
         # libpq's message can quote the password.
         raise StoreUnavailable("libpq rejects the url; check the names and encoding of its parameters") from None
     options.setdefault("fallback_application_name", "cronstable")

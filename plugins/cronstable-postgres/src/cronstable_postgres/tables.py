@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
 from psycopg.rows import TupleRow
@@ -15,7 +15,7 @@ from cronstable_postgres.settings import Settings
 if TYPE_CHECKING:
     from cronstable.api import Host
 
-Run: TypeAlias = Callable[[str, Mapping[str, object] | None], Awaitable[list[TupleRow]]]
+type Run = Callable[[str, Mapping[str, object] | None], Awaitable[list[TupleRow]]]
 
 SETUP_HINT: Final = "have an administrator run the SQL that `cronstable postgres schema --grant ROLE` prints"
 HTTP_ROLES: Final = ("anon", "authenticated")

@@ -54,7 +54,7 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
             continue
         try:
             warning = describe_weak_tls(parse_section(section))
-        except (InvalidSettings, TypeError, ValueError, AttributeError):
+        except InvalidSettings, TypeError, ValueError, AttributeError:
             continue  # The loader reports the problems. ``state.redis`` may also have the schema of another plugin.
         if warning:
             tls = section.get("tls")

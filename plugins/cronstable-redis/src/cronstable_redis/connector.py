@@ -10,7 +10,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import anyio
 import anyio.lowlevel
@@ -30,7 +30,6 @@ from cronstable_redis.url import Address
 if TYPE_CHECKING:
     from cronstable.api import Host
 
-T = TypeVar("T")
 
 CLOSE_TIMEOUT: Seconds = 0.2
 """Seconds to wait for an orderly close. A silent server never confirms it."""
@@ -66,7 +65,8 @@ class Connector:
 
     async def make_cluster(self, members: Sequence[Address]) -> Any:
         """Return a client of the Redis Cluster that ``members`` belong to."""
-        options = await self._build_options(self._settings.login) | {"socket_connect_timeout": self._timeout}
+        options = await self._build_options(self._settings.login)
+        options["socket_connect_timeout"] = self._timeout
         nodes = [ClusterNode(*address) for address in members]
         cluster: Any = RedisCluster(startup_nodes=nodes, require_full_coverage=False, **options)
         # The constructor takes no connection class.
@@ -101,7 +101,7 @@ async def close(*clients: Any) -> None:
             await keep_cancellation(client.aclose())
 
 
-async def keep_cancellation(call: Awaitable[T]) -> T:
+async def keep_cancellation[T](call: Awaitable[T]) -> T:
     """Await a call of redis-py, and raise a cancellation in the form that its cancel scope catches.
 
     ``asyncio.gather`` drops the message by which a scope knows its own cancellation. That would end the whole task.

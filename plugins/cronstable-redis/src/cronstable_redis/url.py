@@ -140,7 +140,7 @@ def _parse_options(query: str, scheme: str) -> dict[str, object]:
         convert, expected = _OPTIONS[name]
         try:
             options.setdefault(name, convert(value))
-        except (KeyError, ValueError, TypeError, OSError):
+        except KeyError, ValueError, TypeError, OSError:
             raise _refuse(f"has a wrong value for {name}", f"write {expected}") from None
     return options
 

@@ -9,14 +9,14 @@ from bisect import insort
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from importlib.resources import files
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from msgspec import Struct
 
 from cronstable.api import Occurrence, RunEnd, Seconds, StartRefused
 from cronstable_ssh.settings import HOST, VARIABLE
 
-StreamName: TypeAlias = Literal["stdout", "stderr"]
+type StreamName = Literal["stdout", "stderr"]
 STREAMS: Final[tuple[StreamName, ...]] = ("stdout", "stderr")
 MAX_SECONDS: Final[Seconds] = 1e9
 """A far longer time would overflow the arithmetic of a shell."""

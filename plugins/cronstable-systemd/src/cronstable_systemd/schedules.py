@@ -124,7 +124,7 @@ def _split_zone(text: str) -> tuple[str, str | None]:
     if rest and re.fullmatch(r"[A-Za-z][\w/+-]*", last):
         try:
             return " ".join(rest), "UTC" if last.upper() == "UTC" else ZoneInfo(last).key
-        except (ZoneInfoNotFoundError, ValueError, OSError):
+        except ZoneInfoNotFoundError, ValueError, OSError:
             pass  # The word is no zone, so the caller parses it as part of the expression.
     return text, None
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import signal
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import TypeVar
 from zoneinfo import ZoneInfo
 
 import anyio
@@ -25,8 +24,6 @@ from tests.commands import run_command
 from tests.daemons import GroupTree
 from tests.masks import make_secrets
 
-T = TypeVar("T")
-
 KEY = RunKey("run", "job", 60)
 LOG = logging.getLogger("cronstable.test")
 
@@ -38,7 +35,7 @@ class FakeThreads:
         self.clock = clock
         self.hangs = False
 
-    async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
+    async def run[T](self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
         if self.hangs:
             await self.clock.sleep(timeout)
             raise TimeoutError
@@ -188,7 +185,7 @@ class RunHarness:
         return records[0]
 
 
-def run_scenario(play: Callable[[], Awaitable[T]]) -> T:
+def run_scenario[T](play: Callable[[], Awaitable[T]]) -> T:
     return run_virtual(play)
 
 

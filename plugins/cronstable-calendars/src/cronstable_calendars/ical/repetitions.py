@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import date, datetime, timedelta
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import icalendar
 from recurring_ical_events import EventAdapter, Occurrence, Series
@@ -16,7 +16,7 @@ from recurring_ical_events import EventAdapter, Occurrence, Series
 from cronstable_calendars.ical.components import Damaged
 from cronstable_calendars.ical.events import Event, to_series_limit, to_series_time, to_wall_time
 
-Repetition: TypeAlias = tuple[Event, datetime, datetime]
+type Repetition = tuple[Event, datetime, datetime]
 """The event that describes a repetition, and the wall-clock times in that event's zone."""
 
 _EARLIEST: Final = datetime(1969, 12, 30)

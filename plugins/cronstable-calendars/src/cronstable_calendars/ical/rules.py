@@ -100,7 +100,7 @@ def sample_rule(rule: Rule, start: datetime, until: datetime | None) -> list[tim
     try:
         times = iter(rrulestr(rule.text, dtstart=late))
         first = next(times)
-    except (StopIteration, ValueError, IndexError):
+    except StopIteration, ValueError, IndexError:
         raise Damaged(rule.line, "RRULE matches no date") from None
     span = first - late + _YEAR if until is None else min(first - late + _YEAR, until - start)
     found = [first - late]

@@ -68,7 +68,7 @@ def parse_duration(text: str, line: Line) -> timedelta:
     """Return a duration that is not negative."""
     try:
         duration: timedelta | None = vDuration.from_ical(text.strip().upper())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         duration = None
     if duration is None or not timedelta() <= duration <= _MAX_DURATION:
         raise Damaged(

@@ -56,7 +56,7 @@ class Zones:
         lines = [line for observance in zone.children for line in _format_observance(observance)]
         try:
             built = tzical(StringIO("\n".join(["BEGIN:VTIMEZONE", "TZID:zone", *lines, "END:VTIMEZONE"]))).get()
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             built = None
         if not isinstance(built, tzinfo):
             raise Damaged(zone.number, "the VTIMEZONE cannot be read")
@@ -72,7 +72,7 @@ def _look_up(name: str) -> tzinfo | None:
         try:
             # The cache would keep the old rules after an update of the database.
             return ZoneInfo.no_cache(key)
-        except (KeyError, ValueError, OSError):
+        except KeyError, ValueError, OSError:
             continue
     return None
 

@@ -128,5 +128,5 @@ def _find_zone(app: Celery) -> str | None:
         return "UTC" if app.conf.enable_utc else None
     try:
         return ZoneInfo(str(app.conf.timezone)).key
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise Failure(f"the time zone `{app.conf.timezone}` is unknown; use a name such as Europe/Berlin") from None

@@ -6,7 +6,7 @@ import json
 import sys
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from celery import Celery, states
 from celery.backends.base import DisabledBackend
@@ -27,8 +27,6 @@ MAX_OUTPUT: Final = 65_536
 MAX_REASON: Final = 300
 ANNOUNCEMENT: Final = {"publisher": "cronstable"}
 """The value of a PENDING record. Celery also answers PENDING for an id that it has never seen, but without a value."""
-
-_T = TypeVar("_T")
 
 
 class Results:
@@ -67,7 +65,7 @@ class Results:
         """Forget an outage."""
         self._failure = None
 
-    def _try_twice(self, call: Callable[[], _T]) -> _T:
+    def _try_twice[T](self, call: Callable[[], T]) -> T:
         """Return the call's result or raise ``Failure``. The first try may hit a connection that died while idle."""
         for _ in range(0 if self._failure else 2):
             try:
@@ -102,9 +100,9 @@ class Results:
 def _load_record(task_id: str, load: Callable[[], Mapping[str, Any]]) -> Record | None:
     try:
         meta = load()
-    except (DecodeError, ContentDisallowed):
+    except DecodeError, ContentDisallowed:
         return _fail(task_id, "has a result that cannot be decoded; use an `app` with the workers' result_serializer")
-    except (SecurityError, ValueError, TypeError):
+    except SecurityError, ValueError, TypeError:
         return _fail(task_id, "has a malformed result")
     state, value = meta["status"], meta.get("result")
     if state == states.PENDING:
@@ -132,7 +130,7 @@ def _format_value(value: object) -> str:
         return value or ""
     try:
         return json.dumps(value, ensure_ascii=False, default=str)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return repr(value)
 
 

@@ -25,7 +25,7 @@ def read_labels(text: str, path: str, remarks: list[str]) -> list[Entry]:
     except yaml.MarkedYAMLError as error:
         line = f":{error.problem_mark.line + 1}" if error.problem_mark else ""
         raise NotConvertible(path + line, f"it is not valid YAML: {error.problem}") from None
-    except (yaml.YAMLError, RecursionError):
+    except yaml.YAMLError, RecursionError:
         raise NotConvertible(path, "it is not valid YAML") from None
 
 

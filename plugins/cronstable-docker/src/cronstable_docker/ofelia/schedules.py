@@ -57,7 +57,7 @@ def _format_interval(seconds: int) -> str:
 def _check_zone(name: str) -> str:
     try:
         ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise ValueError(f"{name} is not a time zone") from None
     return name
 

@@ -108,7 +108,7 @@ def _convert_schedule(spec: Object, since: str | None, note: Callable[[str], Non
     if zone := zone or spec.get("timeZone"):
         try:
             keys["timezone"] = ZoneInfo(zone).key
-        except (KeyError, ValueError, OSError):
+        except KeyError, ValueError, OSError:
             refuse(("spec", "timeZone"), f"unknown time zone {zone!r}")
     return keys
 

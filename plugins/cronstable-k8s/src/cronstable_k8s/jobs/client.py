@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlencode
 
 import anyio
@@ -14,8 +14,6 @@ import msgspec
 from cronstable.api import Clock, HttpByteStream, HttpResponse, HttpStream, RunnerUnavailable, Seconds
 from cronstable_k8s.answers import decode_status, find_missing_permission, parse_retry_after
 from cronstable_k8s.transport import Transport
-
-T = TypeVar("T")
 
 TIMEOUT: Final[Seconds] = 15.0
 STREAM_DURATION: Final = 120
@@ -61,11 +59,11 @@ def check(answer: HttpResponse) -> bytes:
     raise Forbidden(text) if answer.status == 403 else RunnerUnavailable(text)
 
 
-def decode(content: bytes | msgspec.Raw, kind: type[T]) -> T:
+def decode[T](content: bytes | msgspec.Raw, kind: type[T]) -> T:
     """Decode an object, or raise ``RunnerUnavailable``."""
     try:
         return msgspec.json.decode(content, type=kind)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         raise RunnerUnavailable("the apiserver's answer cannot be understood") from None
 
 
@@ -115,14 +113,14 @@ class Client:
                 await self._clock.sleep(delay)
             return check(answer)
 
-    async def get(self, path: str, kind: type[T]) -> T | None:
+    async def get[T](self, path: str, kind: type[T]) -> T | None:
         """Read an object. Return None if it does not exist."""
         try:
             return decode(await self.call("GET", path), kind)
         except NotFound:
             return None
 
-    async def list_all(self, path: str, kind: type[T], **query: str) -> tuple[list[T], str]:
+    async def list_all[T](self, path: str, kind: type[T], **query: str) -> tuple[list[T], str]:
         """Read all pages of a list. Return its items and its resourceVersion."""
         items: list[T] = []
         while True:

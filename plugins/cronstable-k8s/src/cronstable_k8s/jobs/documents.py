@@ -127,7 +127,7 @@ def parse_objects(text: str) -> list[dict[str, Any]]:
         raise ValueError(f"line {line + 1} is not valid YAML or JSON: {error.problem}{hint}") from None
     except yaml.YAMLError:
         raise ValueError("it is not text; save it as UTF-8") from None
-    except (LookupError, AttributeError):
+    except LookupError, AttributeError:
         # PyYAML raises these for values such as `!!bool x`.
         raise ValueError("it has a value that does not fit its YAML tag") from None
     except RecursionError:

@@ -57,7 +57,7 @@ class LogStreams:
             yield HttpByteStream(answer.status, answer.headers, split_lines(pieces), pieces)
 
 
-async def _read_pieces(answer: aiohttp.ClientResponse) -> AsyncGenerator[bytes, None]:
+async def _read_pieces(answer: aiohttp.ClientResponse) -> AsyncGenerator[bytes]:
     with _convert_errors():
         while piece := await answer.content.readany():
             yield piece

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated, Any, Final, Literal, NoReturn, TypeAlias
+from typing import Annotated, Any, Final, Literal, NoReturn
 
 import msgspec
 from msgspec import Meta, Struct
 
 from cronstable.api import InvalidSettings, KeyPath, Problem
 
-Object: TypeAlias = dict[str, Any]
-Name: TypeAlias = Annotated[str, Meta(min_length=1)]
-Count: TypeAlias = Annotated[int, Meta(ge=0, lt=2**31)]
+type Object = dict[str, Any]
+type Name = Annotated[str, Meta(min_length=1)]
+type Count = Annotated[int, Meta(ge=0, lt=2**31)]
 
 _GENERATED: Final = re.compile(
     r"(batch\.kubernetes\.io/)?(controller-uid|job-name)|.*/last-applied-configuration|cronstable\.io/.*"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import anyio
 import msgspec
@@ -12,8 +12,6 @@ import msgspec
 from cronstable.api import Clock, Seconds
 from cronstable_k8s.jobs.client import STREAM_DURATION, TIMEOUT, Client, Forbidden, decode, describe_error
 from cronstable_k8s.jobs.objects import RUN, Job, Pod
-
-T = TypeVar("T", Job, Pod)
 
 POLL_INTERVAL: Final[Seconds] = 2.0
 
@@ -23,7 +21,7 @@ class _Change(msgspec.Struct):
     object: msgspec.Raw
 
 
-class Mirror(Generic[T]):
+class Mirror[T: (Job, Pod)]:
     """Lists and then watches while there are subscribers. Without the right to watch, it lists repeatedly.
 
     ``current`` is False while the copy may be outdated. Without the right to list, the copy is current and empty.

@@ -91,11 +91,13 @@ async def test_a_handshake_counts_as_a_connection_until_it_fails(
             writer.close()
 
 
-@pytest.mark.parametrize(("soft", "most"), [(256, 128), (1024, 512), (4096, 1024), (1, 1), (-1, 1024)])
+@pytest.mark.parametrize(
+    ("soft", "most"), [(256, 128), (1024, 512), (4096, 1024), (1, 1), (resource.RLIM_INFINITY, 1024)]
+)
 def test_at_least_half_of_the_open_files_are_left_to_the_jobs(
     monkeypatch: pytest.MonkeyPatch, soft: int, most: int
 ) -> None:
-    monkeypatch.setattr(resource, "getrlimit", lambda which: {resource.RLIMIT_NOFILE: (soft, -1)}[which])
+    monkeypatch.setattr(resource, "getrlimit", lambda which: {resource.RLIMIT_NOFILE: (soft, soft)}[which])
     assert connection_limit.compute_max_connections() == most
 
 
@@ -444,7 +446,7 @@ async def test_a_handshake_that_finishes_after_shutdown_is_not_served(
             )
             transport.write(b"GET /version HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer the old one\r\n\r\n")
             answered = await reader.readuntil(b"\r\n\r\n")
-        except (ConnectionError, EOFError):  # during the handshake or at the first byte
+        except ConnectionError, EOFError:  # during the handshake or at the first byte
             answered = b""
     assert answered == b""
 

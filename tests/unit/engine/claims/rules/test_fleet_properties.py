@@ -679,7 +679,7 @@ def find_failing_seed(options: Options, seeds: int) -> int | None:
     for seed in range(seeds):
         try:
             simulate(seed, options)
-        except (AssertionError, KeyError, IndexError):
+        except AssertionError, KeyError, IndexError:
             return seed
     return None
 

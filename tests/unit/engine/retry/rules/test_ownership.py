@@ -221,7 +221,7 @@ class Node:
     is_stored: bool = True
     tries: tuple[Settled, ...] = ()
     unsure: Pending | None = None
-    doing: Generator[None, None, None] | None = None
+    doing: Generator[None] | None = None
     taken: bool = False
 
     def step(self) -> None:
@@ -289,7 +289,7 @@ class Node:
         lost = self.world.loses_answers and self.choose(4) == 0
         return WriteResult.UNKNOWN if lost or one in store.in_transit else WriteResult.YES
 
-    def _boot(self) -> Generator[None, None, None]:
+    def _boot(self) -> Generator[None]:
         store = self.world.store
         found = list_open(store.records)
         yield
@@ -299,7 +299,7 @@ class Node:
                 assert isinstance(action, Rearm)
                 self.own, self.is_stored, self.due = record, True, store.now + action.delay
 
-    def _next(self) -> Generator[None, None, None]:
+    def _next(self) -> Generator[None]:
         if self.own is None:
             yield from self._scan()
         elif self.world.store.now >= self.due:
@@ -307,7 +307,7 @@ class Node:
         else:
             yield
 
-    def _take(self, own: Pending) -> Generator[None, None, None]:
+    def _take(self, own: Pending) -> Generator[None]:
         world, store = self.world, self.world.store
         launched = Settled(SettleReason.LAUNCHED, self.name, world.token(), store.now, own.planned.attempt, "run0")
         self.taken = True
@@ -335,7 +335,7 @@ class Node:
                 self.due = store.now + 1
         self.taken = self.taken and self.own is not None and bool(self.tries)
 
-    def _fail(self, own: Pending) -> Generator[None, None, None]:
+    def _fail(self, own: Pending) -> Generator[None]:
         """Fail the attempt and schedule the next one."""
         world, store = self.world, self.world.store
         yield
@@ -349,7 +349,7 @@ class Node:
             self.is_stored = (yield from self._write(armed)) is WriteResult.YES
         self.taken = False
 
-    def _scan(self) -> Generator[None, None, None]:
+    def _scan(self) -> Generator[None]:
         world, store = self.world, self.world.store
         seen = next(iter(list_open(store.records)), None)
         yield
@@ -366,7 +366,7 @@ class Node:
             case ChangeResult.UNKNOWN:
                 self.unsure = record
 
-    def _give(self, own: Pending) -> Generator[None, None, None]:
+    def _give(self, own: Pending) -> Generator[None]:
         world, store = self.world, self.world.store
         handoff = Handoff(own.planned, self.name, world.token(), store.now)
         yield from self._drive(hand_over(own, handoff, self.tries, is_stored=self.is_stored))

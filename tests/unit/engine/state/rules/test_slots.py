@@ -300,7 +300,7 @@ class Node:
     slot: Slot = field(default_factory=Slot)
     observed: ObservedRecord | None = None
     wrote: set[str] = field(default_factory=set)
-    doing: Generator[None, None, None] | None = None
+    doing: Generator[None] | None = None
 
     @property
     def holds(self) -> bool:
@@ -325,7 +325,7 @@ class Node:
     def _lossy(self, observation: Observation) -> Observation | None:
         return None if self.chance.random() < 0.1 else observation
 
-    def _live(self) -> Generator[None, None, None]:
+    def _live(self) -> Generator[None]:
         if not self.slot.refs:
             yield from self._enter()
         elif self.slot.grant is not None and self.chance.random() < 0.7:
@@ -340,7 +340,7 @@ class Node:
                 self.lease.release(grant_now)
             yield
 
-    def _enter(self) -> Generator[None, None, None]:
+    def _enter(self) -> Generator[None]:
         policy = self.chance.choice(tuple(WhenOccupied))
         move = acquire_slot(policy, TTL, self.observed, self.wrote, self._now())
         ask = next(move)
