@@ -1,7 +1,5 @@
 """Hooks and Hypothesis settings that the tests of the host and of the plugins share."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

@@ -4,8 +4,6 @@ A tenth of the jobs are due each minute, three tenths each hour and the others e
 failed. A sixth of the nightly jobs have ``onMissed: run-all``, and only five of their nights are not done.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

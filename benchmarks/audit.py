@@ -1,7 +1,5 @@
 """Measures an audit of one week on a follower of three nodes on PostgreSQL."""
 
-from __future__ import annotations
-
 import json
 import logging
 import subprocess

@@ -1,7 +1,5 @@
 """Measures bursts, load, pools, validation, idle cost, failover and runners on Linux, for the docs."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import platform

@@ -3,8 +3,6 @@
 The start time is the mtime of a file that each job touches, which has a resolution of about 4 ms.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import statistics

@@ -3,8 +3,6 @@
 Usage: python benchmarks/cluster_view.py [--jobs 10 10000] [--seconds 60]
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import socket

@@ -1,7 +1,5 @@
 """Measures a burst, the start and an aged site in turns with a commit, and fails if this checkout is slower."""
 
-from __future__ import annotations
-
 import argparse
 import math
 import os

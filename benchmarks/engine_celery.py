@@ -1,7 +1,5 @@
 """The engine of the ``celery`` scenarios: a Redis without a worker. The benchmark stores the results itself."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

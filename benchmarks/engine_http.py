@@ -1,7 +1,5 @@
 """The engine of the ``http`` scenarios: an aiohttp server in its own process, which answers at once."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import multiprocessing

@@ -3,8 +3,6 @@
 There is no controller manager, so no pod is created. The benchmark completes the Jobs itself.
 """
 
-from __future__ import annotations
-
 import json
 import runpy
 import shutil

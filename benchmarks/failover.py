@@ -1,7 +1,5 @@
 """The failover scenarios of ``make bench``: three nodes run a job every second, and their leader is killed."""
 
-from __future__ import annotations
-
 import math
 import signal
 import subprocess

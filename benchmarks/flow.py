@@ -3,8 +3,6 @@
 The time of a start or an end is the mtime of a file that the job touches, which has a resolution of about 4 ms.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

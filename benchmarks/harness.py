@@ -1,7 +1,5 @@
 """Runs a cronstable-compatible program as a black box, for the scenarios of ``make bench``."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

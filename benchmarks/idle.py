@@ -1,7 +1,5 @@
 """The ``idle`` scenario of ``make bench``: the cost of a daemon whose jobs are not due."""
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack
 from threading import Lock

@@ -7,8 +7,6 @@ moment when the store fails, and the store stays down until the end. The hanging
 server, which needs root. The etcd scenarios need Debian's etcd-server.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import http.client

@@ -1,7 +1,5 @@
 """The ``memory`` scenario of ``make bench``: a leader on PostgreSQL through 200,000 runs, with reloads and requests."""
 
-from __future__ import annotations
-
 import re
 import signal
 import time

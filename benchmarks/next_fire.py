@@ -3,8 +3,6 @@
 Run: python benchmarks/next_fire.py [ZONE]
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from zoneinfo import ZoneInfo

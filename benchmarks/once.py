@@ -1,7 +1,5 @@
 """The scenarios ``once-*`` of ``make bench``: the cost of a call of ``cronstable once`` that loses."""
 
-from __future__ import annotations
-
 import os
 import statistics
 import subprocess

@@ -3,8 +3,6 @@
 Run: python benchmarks/output_memory.py [RUNS [CRONSTABLE]]
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

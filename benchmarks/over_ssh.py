@@ -3,8 +3,6 @@
 Usage: python benchmarks/over_ssh.py [JOBS-OF-THE-BURST]
 """
 
-from __future__ import annotations
-
 import json
 import runpy
 import statistics

@@ -5,8 +5,6 @@ Usage: python benchmarks/overload.py [JOBS] [SECONDS] [postgres|directory|single
 JOBS are due every second. One more job, like a nightly one, is due once a minute.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

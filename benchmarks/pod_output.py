@@ -1,7 +1,5 @@
 """Compares the daemon's CPU time for the output of a real pod and of a local command: ``make bench-pods``."""
 
-from __future__ import annotations
-
 import json
 import statistics
 import sys

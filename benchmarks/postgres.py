@@ -3,8 +3,6 @@
 Run ``python benchmarks/postgres.py``. Statements are counted in the server's log. Each is one transaction.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import signal

@@ -1,7 +1,5 @@
 """The scenarios ``search`` and ``runs`` of ``make bench``: how the cost of reading grows with what is read."""
 
-from __future__ import annotations
-
 import json
 import logging
 import subprocess

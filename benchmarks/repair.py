@@ -1,7 +1,5 @@
 """Measures ``cronstable rerun --to-repair`` for one job that has failed on many nights, on PostgreSQL."""
 
-from __future__ import annotations
-
 import json
 import logging
 import subprocess

@@ -3,8 +3,6 @@
 The two take turns on one engine. Each is timed until the engine has received the last run.
 """
 
-from __future__ import annotations
-
 import json
 import pkgutil
 import statistics

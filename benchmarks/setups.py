@@ -1,7 +1,5 @@
 """The set-ups in which ``make bench`` starts many runs: one daemon, or three nodes with claims and history."""
 
-from __future__ import annotations
-
 import runpy
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager

@@ -3,8 +3,6 @@
 Run: python benchmarks/spawn.py [--json]
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

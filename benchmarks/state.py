@@ -6,8 +6,6 @@ WHERE is a directory, which is filled if it is empty and kept afterwards. ``etcd
 (Debian's etcd-server). The default is a temporary directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -1,7 +1,5 @@
 """Helpers that several benchmarks share."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import Iterator

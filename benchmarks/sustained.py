@@ -3,8 +3,6 @@
 The figures come from the stored history, so a dropped row counts as a missing run.
 """
 
-from __future__ import annotations
-
 import shutil
 import statistics
 import time

@@ -5,8 +5,6 @@ Each team has an open event stream, and fetches what the dashboard shows while a
 Usage: python benchmarks/teams.py [--teams 20] [--jobs 1000] [--seconds 60]
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

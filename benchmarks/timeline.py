@@ -1,7 +1,5 @@
 """The ``timeline`` scenario of ``make bench``: what PostgreSQL sends for one open Timeline of the usual site."""
 
-from __future__ import annotations
-
 import shutil
 import time
 

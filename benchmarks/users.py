@@ -3,8 +3,6 @@
 The three kinds of job take turns on three nodes with PostgreSQL. Each command notes the time of its start.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

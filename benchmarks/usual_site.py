@@ -4,8 +4,6 @@ Each job has a full history, a shell command, captured output and a user. A tent
 others each hour.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

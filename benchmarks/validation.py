@@ -1,7 +1,5 @@
 """The scenarios ``validate`` and ``calendars`` of ``make bench``: the cost of checking a file in a new process."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """The scenarios ``logs`` and ``logs-bucket`` of ``make bench``: the cost of one run with a large log."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Opens the state store of a configuration in a process that is not a daemon."""
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

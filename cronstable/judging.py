@@ -1,7 +1,5 @@
 """Applies the rules of health and repairs to a snapshot."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The ``Host`` for commands and programs that use a plugin without a daemon."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import AsyncIterator, Sequence

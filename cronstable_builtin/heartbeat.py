@@ -1,7 +1,5 @@
 """The ``heartbeat`` service, which pings a dead man's switch while the daemon can start jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 

@@ -4,8 +4,6 @@
 would be merged with the site's own in ``sharedDefaults``, and would replace the site's address and server.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 import re

@@ -1,7 +1,5 @@
 """Decides which reports the ``mailto`` reporter sends. ``mail.py`` has its keys, and sends the mail."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The ``sentry`` reporter. The SDK of the extra ``cronstable[sentry]`` packs an event, and the host sends it."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Mapping

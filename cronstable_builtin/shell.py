@@ -1,7 +1,5 @@
 """The ``shell`` reporter, which runs a command with the report in its environment variables."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Describes an SMTP failure with the server's words and the key of ``mail`` that is likely wrong."""
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Sandboxed Jinja2 templates for reports. Imported only to check a template or to create a reporter."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 Run it with ``make docs``. Tests check that the pages are up to date.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json

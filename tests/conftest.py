@@ -1,7 +1,5 @@
 """Fixtures for the tests of the host."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import shutil
 import signal

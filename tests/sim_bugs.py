@@ -3,8 +3,6 @@
 Each bug replaces one function of the rules, or the store, with a faulty version.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext

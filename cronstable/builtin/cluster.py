@@ -1,7 +1,5 @@
 """The schema of the ``cluster`` keys that all election backends share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cronstable.api import ConfigFragment, hookimpl

@@ -3,8 +3,6 @@
 Job keys are declared in ``model/job_keys.py``. This module adds the schemas of ``params``, ``sla`` and ``alert``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

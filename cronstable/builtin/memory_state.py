@@ -1,7 +1,5 @@
 """The ``memory`` state store, for experiments and tests. Its data is lost when the process exits."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

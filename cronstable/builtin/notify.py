@@ -1,7 +1,5 @@
 """The schema of the section ``notify``, which selects the events of nodes to report."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Pieces of JSON Schema that the built-in plugins share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 

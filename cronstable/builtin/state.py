@@ -1,7 +1,5 @@
 """The schema of the ``state`` keys that all stores share, and the descriptor of the ``memory`` store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from cronstable.api import ConfigFragment, Json, Problem, Severity, StateStoreBackend, hookimpl

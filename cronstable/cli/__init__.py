@@ -3,8 +3,6 @@
 Each command imports its dependencies only when it runs, to keep startup fast.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 

@@ -1,7 +1,5 @@
 """Shell completion of commands, options and job names."""
 
-from __future__ import annotations
-
 import os
 import re
 from pkgutil import resolve_name

@@ -5,8 +5,6 @@ each deployment has an owner file, which describes the configuration that uses i
 ``daemon/README.md`` has the limits.
 """
 
-from __future__ import annotations
-
 import fcntl
 import logging
 import os

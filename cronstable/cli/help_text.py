@@ -4,8 +4,6 @@ The examples are the paragraph of the docstring that begins with ``\b`` and ``cr
 only for the manual, except for the exit codes. A command without examples keeps its help as it is.
 """
 
-from __future__ import annotations
-
 import copy
 import inspect
 import re

@@ -1,7 +1,5 @@
 """``cronstable import``, whose subcommands come from the host and from plugins."""
 
-from __future__ import annotations
-
 import os
 
 import click

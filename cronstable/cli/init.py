@@ -1,7 +1,5 @@
 """``cronstable init``, which writes a starter configuration."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Suggests the job that a mistyped name stands for."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Loads plugins and the configuration for commands, and prints their problems."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

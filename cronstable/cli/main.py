@@ -1,7 +1,5 @@
 """Parses the daemon's options and dispatches subcommands."""
 
-from __future__ import annotations
-
 import argparse
 import atexit
 import gc

@@ -3,8 +3,6 @@
 A built-in plugin replaces this command with one that can also ask a node. Both call ``show_next``.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Lists the subcommands that installed plugins add."""
 
-from __future__ import annotations
-
 import os
 
 from cronstable.cli.registry import list_commands

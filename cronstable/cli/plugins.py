@@ -1,7 +1,5 @@
 """``cronstable plugins``, which lists the installed plugins and their health."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

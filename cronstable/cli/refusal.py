@@ -1,7 +1,5 @@
 """Says why the daemon does not start."""
 
-from __future__ import annotations
-
 import sys
 
 

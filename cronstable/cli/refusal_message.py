@@ -1,7 +1,5 @@
 """Sends one message about a refused start, through the first reporters of the configuration that deliver it."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,7 +1,5 @@
 """Remembers that a refused start has been told, so that a supervisor's next try sends nothing."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Mapping

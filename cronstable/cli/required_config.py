@@ -1,7 +1,5 @@
 """Loads the configuration for a command that cannot go on without it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 

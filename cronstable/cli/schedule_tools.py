@@ -1,7 +1,5 @@
 """``cronstable explain``, and the helpers that commands about schedules share."""
 
-from __future__ import annotations
-
 import math
 import os.path
 import re

@@ -1,7 +1,5 @@
 """``cronstable schema``, which prints the JSON Schema of the configuration."""
 
-from __future__ import annotations
-
 import json
 
 import click

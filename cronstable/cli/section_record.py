@@ -1,7 +1,5 @@
 """Remembers which sections a configuration had, for a later start at which a file cannot be opened."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Runs the daemon in the foreground with the real clock, files, network and processes."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

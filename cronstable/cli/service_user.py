@@ -1,7 +1,5 @@
 """Finds the user of the systemd service, and says which jobs that user cannot start."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from contextlib import suppress

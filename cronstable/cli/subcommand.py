@@ -1,7 +1,5 @@
 """Imports and runs a subcommand of the host or of a plugin."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import pkgutil

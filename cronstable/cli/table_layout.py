@@ -1,7 +1,5 @@
 """Fits a table into a terminal and cuts off only optional text. Widths count terminal cells, not characters."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Final
 

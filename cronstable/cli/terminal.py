@@ -1,7 +1,5 @@
 """Formats tables, times and untrusted text for output. Colours are used only on a terminal."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

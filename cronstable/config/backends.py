@@ -4,8 +4,6 @@ The backend is selected before schema validation, while all values are still tex
 specific finding here and are hidden from the schema, which would only call them unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Loads the ``calendars`` sections of all files through the plugins' calendar sources."""
 
-from __future__ import annotations
-
 import os.path
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import replace

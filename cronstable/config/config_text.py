@@ -1,7 +1,5 @@
 """Formats a configuration as YAML, for commands that import the jobs of another scheduler."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from typing import Final

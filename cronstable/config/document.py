@@ -5,8 +5,6 @@ positions are packed into one integer array per file, and duplicate keys and cus
 because the schema decides what ``on``, ``08:30``, ``010`` or ``1e3`` mean.
 """
 
-from __future__ import annotations
-
 import re
 from array import array
 from collections.abc import Callable, Iterable, Iterator

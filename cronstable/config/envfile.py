@@ -1,7 +1,5 @@
 """Parses an ``env_file`` of ``KEY=VALUE`` lines. The file is read during validation and before each run."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Chooses the reporters for the messages about a configuration with errors."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import Final

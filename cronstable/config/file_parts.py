@@ -1,7 +1,5 @@
 """Separates the jobs of a file with errors from its sections, also if the file is not valid YAML."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Callable, Collection, Iterator

@@ -1,7 +1,5 @@
 """Finds and reads the files of a configuration."""
 
-from __future__ import annotations
-
 import os
 import os.path
 import re

@@ -1,7 +1,5 @@
 """Formats findings as text or JSON."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal

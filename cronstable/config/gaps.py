@@ -1,7 +1,5 @@
 """Lists the errors that an offline load has passed over, so that a command can insist on the values that it needs."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -5,8 +5,6 @@ one position. ``command``, ``shell`` and ``logging`` are not expanded. ``typed_v
 values that are no free text.
 """
 
-from __future__ import annotations
-
 import os.path
 import re
 from collections.abc import Container, Mapping

@@ -1,7 +1,5 @@
 """Builds ``JobOptions`` from a job's keys and runs the checks that JSON Schema cannot express."""
 
-from __future__ import annotations
-
 import hashlib
 import sys
 from collections.abc import Iterator, Mapping, Sequence

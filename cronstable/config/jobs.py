@@ -1,7 +1,5 @@
 """Builds the jobs of a file by applying defaults, parsing schedules and checking names and commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial

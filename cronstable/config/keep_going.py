@@ -1,7 +1,5 @@
 """Loads as much of a configuration as can run, for ``--keep-going``. ``daemon/README.md`` has the reasons."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from functools import partial
 from typing import Final, Protocol

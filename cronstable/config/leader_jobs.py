@@ -1,7 +1,5 @@
 """What a node needs for the jobs that follow the leader: their users, groups, files and secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final

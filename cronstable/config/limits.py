@@ -1,7 +1,5 @@
 """The limits of a configuration. docs/reference/limits.md lists them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 MAX_JOBS: Final = 500_000

@@ -1,7 +1,5 @@
 """The configuration that a daemon is running with."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 

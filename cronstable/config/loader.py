@@ -1,7 +1,5 @@
 """Loads a configuration from a path and collects all findings. Loading blocks, so keep it off the event loop."""
 
-from __future__ import annotations
-
 import os.path
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence

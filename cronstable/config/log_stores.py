@@ -1,7 +1,5 @@
 """Finds the log store of a configuration, and lets the jobs capture stdout for it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import replace
 

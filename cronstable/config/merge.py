@@ -1,7 +1,5 @@
 """Merges defaults into jobs and finds where a merged value was written."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The loaded configuration and the findings collected while loading it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import replace

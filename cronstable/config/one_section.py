@@ -1,7 +1,5 @@
 """Finds one section of a configuration, for programs that use the store or the API without being a daemon."""
 
-from __future__ import annotations
-
 import os.path
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

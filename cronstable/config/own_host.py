@@ -1,7 +1,5 @@
 """Says which of the servers in ``importedFrom`` this machine is."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from types import MappingProxyType

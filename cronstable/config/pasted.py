@@ -4,8 +4,6 @@ They are reported and never replaced in a command or value, because they may be 
 and do not quote the text, which may be a secret.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from typing import Final

@@ -1,7 +1,5 @@
 """Turns a plugin's exception into problems. A missing library is this machine's problem, which ``--offline`` skips."""
 
-from __future__ import annotations
-
 from cronstable.config.problems import MachineProblem, prefix_paths
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.plugin.discovery import PluginInfo, format_error

@@ -3,8 +3,6 @@
 Calendar sources and admission rules are not listed, because each load calls their factories.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The problems that the host finds in a configuration, with the facts by which it decides what they cost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 

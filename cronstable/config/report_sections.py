@@ -1,7 +1,5 @@
 """Parses and checks the sections that send messages: those of reporters, observers and the heartbeat."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final

@@ -4,8 +4,6 @@ Each key path has one owner. A parent without an owner, such as ``jobs[].onFailu
 its children. Job keys are also allowed under ``defaults``, unless their fragment excludes them.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Loads the top-level sections of a configuration, such as ``cluster``, ``state`` and ``web``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace

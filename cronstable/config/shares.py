@@ -1,7 +1,5 @@
 """Loads a configuration although some files of its jobs are on a share that hangs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -4,8 +4,6 @@ The results only feed findings and never change a command. ``shlex`` does not he
 command substitution.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the program that does the work of a shell command, and how the command starts it. It may guess."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ The schema must check the variable's value, so these keys are expanded before va
 it, by ``interpolate.py``. An editor sees the file unexpanded, and gets its schema from ``allow_variables``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace

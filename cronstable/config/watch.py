@@ -4,8 +4,6 @@ Links are followed, because Kubernetes updates a ConfigMap or secret by swapping
 files are hashed, because a rotated secret can keep its size and modification time.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

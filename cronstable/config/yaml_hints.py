@@ -1,7 +1,5 @@
 """Suggests the correction for a line that is not valid YAML."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ A zone stays the same object until its file changes. Schedules and their caches 
 follow a change of the rules and nothing else.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import os.path
 import re

@@ -4,8 +4,6 @@ A wall time is an integer here: the seconds from 1970-01-01 00:00:00 to a local 
 and takes one step per month, then picks the day, hour, minute and second.
 """
 
-from __future__ import annotations
-
 from calendar import isleap
 from datetime import date
 from functools import lru_cache

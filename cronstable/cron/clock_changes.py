@@ -7,8 +7,6 @@ and run in both passes.
 Instants are whole epoch seconds. Wall times are defined in ``cronstable.cron.calendar``.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Counts the occurrences of a schedule in a range of time, without listing them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import timezone, tzinfo
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Moves the times of a crontab entry, for cronie's ``RANDOM_DELAY``."""
 
-from __future__ import annotations
-
 from cronstable.cron.expression import NICKNAMES
 from cronstable.cron.fields import MAX_LENGTH, FieldError, list_values, parse_field
 

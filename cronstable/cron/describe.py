@@ -1,7 +1,5 @@
 """Describes a schedule in English."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from cronstable.cron.expression import Schedule

@@ -1,7 +1,5 @@
 """Compares a job's schedule with the one that it had before an edit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import tzinfo
 from typing import Final

@@ -1,7 +1,5 @@
 """Named calendars: the days and times in which a job with ``except`` is not due."""
 
-from __future__ import annotations
-
 import hashlib
 from bisect import bisect_right
 from collections.abc import Hashable, Iterable

@@ -1,7 +1,5 @@
 """Parses a cron expression, and finds the occurrences of any schedule. README.md explains the rules."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

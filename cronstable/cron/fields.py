@@ -6,8 +6,6 @@ weekday next to an nth weekday. croniter is pinned to one major version, because
 forms.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from functools import lru_cache

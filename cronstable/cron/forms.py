@@ -1,7 +1,5 @@
 """Parses every form of the key ``schedule``: an expression, named columns, ``every``, ``at``, and lists of them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The times of ``every``."""
 
-from __future__ import annotations
-
 from datetime import tzinfo
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Parses a length of time, such as ``90s`` or ``1h30m``, for the configuration and the command line."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

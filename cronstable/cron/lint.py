@@ -1,7 +1,5 @@
 """Warnings about cron expressions that are valid but probably not what the user meant."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from datetime import date, tzinfo

@@ -1,7 +1,5 @@
 """Parses the durations and dates in a schedule: the values of ``every``, ``at``, ``from`` and ``until``."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, tzinfo
 from typing import Final

@@ -1,7 +1,5 @@
 """English phrases for the columns of a cron line."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import product
 

@@ -1,7 +1,5 @@
 """The JSON Schema of one item of a job's ``schedule``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

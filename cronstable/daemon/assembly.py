@@ -1,7 +1,5 @@
 """Builds a daemon from the core and the features. It lists the core's run observers, and the calls of each phase."""
 
-from __future__ import annotations
-
 from cronstable.config import Config, LoadResult
 from cronstable.daemon.components.build import build_components
 from cronstable.daemon.components.components import Components

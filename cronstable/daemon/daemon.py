@@ -4,8 +4,6 @@ Lifetimes nest as services > runs > election > scheduler, and a shutdown ends th
 released before the runs have ended, so a long job does not delay the next leader.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Everything that a daemon needs from outside."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, Protocol

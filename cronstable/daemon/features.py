@@ -7,8 +7,6 @@ parameters say what it needs: the core's ``Components``, the ``Dependencies``, o
 # A hook specification has no body.
 # mypy: disable-error-code="empty-body"
 
-from __future__ import annotations
-
 import pkgutil
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, get_type_hints

@@ -1,7 +1,5 @@
 """The daemon's implementation of the ``Host`` protocol that plugins use."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from itertools import islice

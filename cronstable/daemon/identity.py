@@ -1,7 +1,5 @@
 """Says which daemons of one machine count as the same: those that share one of their names."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

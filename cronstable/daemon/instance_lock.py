@@ -1,7 +1,5 @@
 """Keeps a second daemon from starting on this machine, if it has a job, the node name and the state of the first."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Formats the daemon's log and the output of jobs as JSON Lines."""
 
-from __future__ import annotations
-
 import json
 import logging
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The phases of a daemon's life, and the calls that components ask for in each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Sequence
 
 from msgspec import Struct

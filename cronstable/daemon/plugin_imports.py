@@ -1,7 +1,5 @@
 """Imports the plugins that the configuration uses, so that a broken one is known before a job needs it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from functools import partial

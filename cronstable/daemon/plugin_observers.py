@@ -1,7 +1,5 @@
 """Opens the observers of plugins, and keeps their failures away from the daemon."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
 from functools import partial

@@ -1,7 +1,5 @@
 """Detects changed configuration files and loads them in a worker thread."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

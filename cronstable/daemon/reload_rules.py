@@ -1,7 +1,5 @@
 """Decides what a reload may apply. The rules are pure, and README.md explains them."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final

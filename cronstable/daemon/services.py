@@ -1,7 +1,5 @@
 """Supervises services such as the web API. Each follows the changes of its section, and fails independently."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 

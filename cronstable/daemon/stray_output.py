@@ -1,7 +1,5 @@
 """Turns what Python and libraries print by themselves into lines of the JSON log."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

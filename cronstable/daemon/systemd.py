@@ -1,7 +1,5 @@
 """Reports the daemon's state to systemd with the protocol of sd_notify(3)."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import Callable, MutableMapping

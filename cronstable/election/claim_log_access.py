@@ -1,7 +1,5 @@
 """Gives the host access to a store's claim log, tied to the current term and with a timeout on each call."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Protocol
 

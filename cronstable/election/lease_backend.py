@@ -1,7 +1,5 @@
 """The lease driver: sends the state machine's requests to the store one at a time, and publishes the result."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 import math

@@ -1,7 +1,5 @@
 """Runs the configured election, replaces it on reload, and publishes changes of leadership and quorum."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """Keeps the nonces of this process's last lease writes in the node lock, for a restart after a crash."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Describes the cause of a lost quorum for the log and for reports."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable.model.cluster_view import ClusterView, PeerStatus, PeerView

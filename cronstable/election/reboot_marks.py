@@ -1,7 +1,5 @@
 """Records which deferred @reboot jobs have run in a cluster with a lease backend."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

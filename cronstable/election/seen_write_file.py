@@ -1,7 +1,5 @@
 """Reads and writes the node's file in a thread, so that the election never waits for the local disk."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from contextlib import suppress

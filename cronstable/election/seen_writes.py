@@ -1,7 +1,5 @@
 """Keeps the newest write of the lease that this node has seen, so that it recognises a restored store."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """Everything that the core asks of the features. Each class has the core's own answers, and a feature overrides it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct, field

@@ -4,8 +4,6 @@ Not every start passes here: with a claim log, the leader's sweep claims due occ
 hold for every start belongs in ``Gate``, which the launcher calls.
 """
 
-from __future__ import annotations
-
 import anyio
 from attrs import define
 from msgspec.structs import replace

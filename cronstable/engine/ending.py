@@ -1,7 +1,5 @@
 """The end of a run: store the row, plan the retry, report, close the claim."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import replace

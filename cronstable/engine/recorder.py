@@ -1,7 +1,5 @@
 """Records this node's decisions and history rows. Each row stays in memory, and goes to the outbox to be stored."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from types import MappingProxyType

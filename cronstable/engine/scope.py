@@ -1,7 +1,5 @@
 """Says which stored records a node treats as its own, by election, store and job."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, Protocol

@@ -1,7 +1,5 @@
 """Judges an HTTP server's answer to a report or a ping."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable.messages.retry_after import parse_retry_after

@@ -1,7 +1,5 @@
 """Writes the subject and the text of a group of alerts."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The timeouts of a call to a notifier, and the words for its error. The daemon and the contract kit share them."""
 
-from __future__ import annotations
-
 from cronstable.model.clock import Seconds
 from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
 from cronstable.system.resource_limits import is_resource_limit

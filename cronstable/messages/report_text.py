@@ -1,7 +1,5 @@
 """Writes the subject and the text of a job's report. Times are in the job's zone, as commands read them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Parses the HTTP header ``Retry-After``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import UTC

@@ -1,7 +1,5 @@
 """Converts a notifier message to plain values for templates, environment variables and JSON."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from datetime import UTC, datetime

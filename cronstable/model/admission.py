@@ -1,7 +1,5 @@
 """The values that admission rules see and return. See engine/admission/README.md."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """The request to run a job once. See engine/README.md."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum, auto
 

@@ -1,7 +1,5 @@
 """Time types and the injectable clock."""
 
-from __future__ import annotations
-
 from typing import NamedTuple, Protocol
 
 Seconds = float

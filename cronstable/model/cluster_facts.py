@@ -1,7 +1,5 @@
 """What a node knows at one instant, as far as health and repairs depend on it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from msgspec import Struct

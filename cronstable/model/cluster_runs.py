@@ -1,7 +1,5 @@
 """Values that describe the runs and members of a whole cluster. They are for display only."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal

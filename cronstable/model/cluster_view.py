@@ -1,7 +1,5 @@
 """Immutable snapshots of the cluster as one node sees it, and the rules for its quorum, leader and job owners."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field

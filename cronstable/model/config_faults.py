@@ -1,7 +1,5 @@
 """The causes of a ``reload_failure``, and the texts about a configuration with errors."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides which occurrences of a period a person may confirm together. Those are the ones that may have run."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -8,8 +8,6 @@ Claims go by name and schedule, so a line that moves counts as a new job for cat
 have two versions of the file, that line can run twice for one time.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections import Counter

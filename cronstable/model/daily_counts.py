@@ -7,8 +7,6 @@ If the wall clock jumps forward, the skipped quarters are empty. If it jumps bac
 added to the current quarter.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace

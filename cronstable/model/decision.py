@@ -1,7 +1,5 @@
 """Decision records, which explain why a node ran, skipped or deferred an occurrence."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace

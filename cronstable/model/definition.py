@@ -4,8 +4,6 @@ Environment values and anything that might be a secret are masked. A seal is an 
 that share a key can compare seals to find out whether those values are equal.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

@@ -4,8 +4,6 @@ Programs end with their error, but often print stack frames, advice or a closing
 lines gets a rank, and the best line wins. The signs are English. In another language, the last ordinary line wins.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """The events published on the daemon's event bus."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from cronstable.model.decision import DecisionRecord

@@ -1,7 +1,5 @@
 """A text of the configuration that remembers which of its parts came from ``${VAR}``."""
 
-from __future__ import annotations
-
 
 class ExpandedText(str):
     """A text whose ``${VAR}`` references are expanded. ``variables`` has the name, start and end of each value.

@@ -1,7 +1,5 @@
 """Errors and advisories about a configuration."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, StrEnum, auto
 

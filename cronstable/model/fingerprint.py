@@ -5,8 +5,6 @@ and their division into files do not matter. Secrets and the values of environme
 ``JOB_KEYS`` says which keys are hashed. This module has code only for those marked ``InId.SPECIAL``.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

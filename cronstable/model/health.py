@@ -1,7 +1,5 @@
 """The health of a job, and what of it is to repair. It needs only what a node has in memory."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping

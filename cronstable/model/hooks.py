@@ -1,7 +1,5 @@
 """Job hooks: which ones fire when a run ends, and the data of ``onLate`` reports and alerts."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """A configured job, after defaults, includes and interpolation are applied. ``job_keys.py`` declares its keys."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

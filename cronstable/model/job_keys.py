@@ -4,8 +4,6 @@ To add a key, add a row to ``JOB_KEYS`` and a property to ``JobOptions``. The sc
 definition follow from the row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import Enum, StrEnum, auto
 from functools import partial

@@ -4,8 +4,6 @@ A run keeps the name under which it began, and nothing is renamed in a store. A 
 is read. The line of a crontab is recognized by its line key, and any other job by its stored versions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 

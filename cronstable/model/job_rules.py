@@ -1,7 +1,5 @@
 """The admission rules of a configuration. Every command loads this module, so it does not import the rules' values."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final

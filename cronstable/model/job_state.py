@@ -4,8 +4,6 @@ There is one rule. A row that went wrong stays open until a later success, confi
 A run that had nothing to do covers no row. It only ``settles`` the rows of its own occurrence, and releases no hold.
 """
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """The values exchanged with a lease store: holders, grants, observations and append results."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The fields of a log record about a run. Pass them as ``extra``, and the JSON log shows them."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Final
 

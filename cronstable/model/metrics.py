@@ -1,7 +1,5 @@
 """Counters and histograms of this node, as served by GET /metrics."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

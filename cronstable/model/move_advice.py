@@ -1,7 +1,5 @@
 """Applies the rule of ``schedule_moves`` to all jobs of an edit, with the pauses and the chains that connect them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from functools import cached_property

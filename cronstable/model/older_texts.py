@@ -4,8 +4,6 @@ No other module looks into the wording of one of our messages. A caller comes he
 releases do not change, so never adapt a pattern to a new wording.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Describes a run that has no recorded end, and what can become of it. See engine/recovery/README.md."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Measures and shortens the output in run records, so that their holders can bound their memory."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

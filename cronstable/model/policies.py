@@ -1,7 +1,5 @@
 """A job's policies: where and when it runs, what fails, its alerts, and the number and the delay of each retry."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum

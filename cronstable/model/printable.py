@@ -1,7 +1,5 @@
 """Finds and removes text that would disturb a log line or a terminal, and formats times, counts and lists."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

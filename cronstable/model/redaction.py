@@ -1,7 +1,5 @@
 """Detects secrets by name, position or form, and removes them from text."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Iterable, Iterator, Mapping, Sequence

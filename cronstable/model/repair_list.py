@@ -1,7 +1,5 @@
 """The list of what needs a person. ``HealthJudge`` says what is on it, and the histories say how to repair it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Decides which entries of the list a rerun repairs without a person's check, and in which order."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

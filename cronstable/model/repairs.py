@@ -1,7 +1,5 @@
 """Chooses the command that repairs a series of occurrences that are not done."""
 
-from __future__ import annotations
-
 import math
 import shlex
 from bisect import bisect_right

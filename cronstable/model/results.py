@@ -1,7 +1,5 @@
 """Reads results from a job's rows: whether an occurrence is done, and its last run."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence

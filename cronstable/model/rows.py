@@ -3,8 +3,6 @@
 In each function, ``at`` is the wall time of the row, its ``finished_at``. The scheduled time is part of ``key``.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from cronstable.model.clock import EpochSeconds

@@ -1,7 +1,5 @@
 """The date and the time zone that a run gets."""
 
-from __future__ import annotations
-
 from datetime import datetime, time, timedelta
 
 from msgspec import Struct

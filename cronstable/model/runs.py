@@ -1,7 +1,5 @@
 """Values that describe a run: its identity, resource usage, output and result."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace

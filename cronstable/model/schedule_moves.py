@@ -4,8 +4,6 @@
 in UTC and in ISO 8601, so that each caller can show them in its own form.
 """
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections.abc import Iterable, Iterator, Sequence

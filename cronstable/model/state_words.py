@@ -3,8 +3,6 @@
 JSON keeps its own values, such as the outcome ``success``. The functions here translate them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final

@@ -4,8 +4,6 @@ The host needs those in ``cronstable.builtin``. It runs with all of those in ``c
 Each call of ``cronstable`` reads this module, so it imports nothing of the host.
 """
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 
 BUILTIN_MODULES: tuple[str, ...] = (

@@ -1,7 +1,5 @@
 """What a calendar source receives and returns. It runs when the configuration is loaded, and at no other time."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import date

@@ -4,8 +4,6 @@ This project's plugins give up what was free in an earlier release. ``hints.py``
 conflict makes the installed plugins in it unusable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Descriptors: the frozen values that hooks yield to declare a plugin's features. They need no heavy imports."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -4,8 +4,6 @@ The entry points come directly from package metadata. stevedore's own list is ca
 distribution, and hides identical entries of two distributions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from email.parser import HeaderParser
 from importlib.metadata import Distribution, EntryPoint, entry_points

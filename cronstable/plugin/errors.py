@@ -1,7 +1,5 @@
 """Exceptions raised by plugins and by the plugin loader."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

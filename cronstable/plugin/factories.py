@@ -1,7 +1,5 @@
 """Finds out whether the factories of a plugin can be imported. It calls none of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 With these tables, an error can name the distribution to install, or the backend that a misplaced key belongs to.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final

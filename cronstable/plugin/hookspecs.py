@@ -3,8 +3,6 @@
 # A hook specification has no body.
 # mypy: disable-error-code="empty-body"
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 import pluggy

@@ -3,8 +3,6 @@
 The plugins are on no package index, so a bare name would find nothing or somebody else's package.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

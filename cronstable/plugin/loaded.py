@@ -1,7 +1,5 @@
 """What is known of one plugin while the plugins are loaded."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple

@@ -4,8 +4,6 @@ pluggy validates the hooks once, at start. Later code reads only the catalogue. 
 all, because a partly loaded plugin would turn some of its configuration into unknown keys.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import sys

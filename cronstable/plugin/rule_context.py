@@ -1,7 +1,5 @@
 """What the factory of an admission rule receives. It runs when the configuration is loaded, and at no other time."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Protocol
 

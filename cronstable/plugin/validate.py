@@ -4,8 +4,6 @@
 test runs it on this project's.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import TypeGuard

@@ -4,8 +4,6 @@ pluggy ends a call at the first exception, and does not tell which plugin gave a
 inside a guard, which notes the plugin of each problem and turns a failure into one more problem.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from copy import copy

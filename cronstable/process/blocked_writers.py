@@ -1,7 +1,5 @@
 """Finds the processes that wait to write to one of the daemon's streams. Each function reads /proc, and blocks."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

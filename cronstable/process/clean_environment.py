@@ -1,7 +1,5 @@
 """The variables of a process that does not inherit those of the daemon."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ A program that writes to a pipe without a reader dies of SIGPIPE. The reader is 
 daemon no descriptor per pipe, and it outlives the daemon.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import resource

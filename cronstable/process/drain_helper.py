@@ -7,8 +7,6 @@ A pipe that the daemon still reads comes with a second descriptor, its hold. The
 daemon's end of the hold is closed.
 """
 
-from __future__ import annotations
-
 import os
 import selectors
 import signal

@@ -1,7 +1,5 @@
 """Runs a shell command in a container so that a stop reaches its programs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _INIT: Final = """stop() {

@@ -8,8 +8,6 @@ LD_PRELOAD cannot affect this script while it is root. The script writes ``ok`` 
 exec, and an error message if any step fails. It notes each path behind the plan before it opens the path.
 """
 
-from __future__ import annotations
-
 import marshal
 import os
 import sys

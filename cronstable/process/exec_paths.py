@@ -1,7 +1,5 @@
 """Finds out what starting a program would open, and whether that touches a share. It reads only local files."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

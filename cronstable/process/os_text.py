@@ -1,7 +1,5 @@
 """Makes configured text reach a process as UTF-8, whatever the daemon's locale is."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The daemon's side of a start through ``exec_helper.py``."""
 
-from __future__ import annotations
-
 import marshal
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """Runs programs for plugins, using the same spawner as jobs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 Both use vfork and report exec errors. Avoiding Popen saves a fifth of the daemon's CPU time per run.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -4,8 +4,6 @@ An exec closes descriptors, and closing a file on a share waits for the server. 
 ``stat`` blocks meanwhile. Reading its ``statm`` or ``status`` does not.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re

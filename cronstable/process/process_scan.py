@@ -1,7 +1,5 @@
 """Lists the machine's processes by session, in one scan for all runs that are being ended."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Identifies and signals processes that are not children of this daemon."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds and signals all processes of one command, also those that have made a group or a session of their own."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Collection

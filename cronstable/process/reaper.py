@@ -4,8 +4,6 @@
 children are never reaped here. Other zombies get a grace period, in case a library in this process started them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -4,8 +4,6 @@
 reads a script from its stdin, which is a socket. It answers there as the exec helper does on its status pipe.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -4,8 +4,6 @@ The event loop watches a pidfd and the pipes of each child, so no threads are ne
 until ``release``. The kernel cannot reuse its pid before then, so a late signal cannot hit another process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Checks whether the daemon's stdout or stderr takes output, without writing to it. Commands inherit these streams."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

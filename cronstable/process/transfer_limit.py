@@ -1,7 +1,5 @@
 """Limits how long the result of a remote run waits for the rest of its output."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable.model.clock import Seconds

@@ -1,7 +1,5 @@
 """Resolves a job's ``user`` and ``group`` to numeric ids."""
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Runs short background tasks that the daemon waits for briefly when it stops."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """A dictionary with a limited number of keys."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 

@@ -1,7 +1,5 @@
 """The real clocks, randomness and identifiers. All other modules get them injected."""
 
-from __future__ import annotations
-
 import os
 import random
 import time

@@ -1,7 +1,5 @@
 """Works through many items with a few tasks."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Schemas and URL redaction for plugins that connect to a server."""
 
-from __future__ import annotations
-
 import re
 
 from cronstable.plugin.descriptors import JsonSchema

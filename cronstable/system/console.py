@@ -1,7 +1,5 @@
 """Writes to the daemon's stdout and stderr without blocking on a slow reader."""
 
-from __future__ import annotations
-
 import logging
 import os
 import select

@@ -1,7 +1,5 @@
 """A bounded, best-effort queue for side effects of runs, such as statsd metrics and check-ins."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable

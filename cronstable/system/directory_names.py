@@ -4,8 +4,6 @@ Each is a lock on one byte of the directory itself. Nothing is written, and the 
 A directory allows only read locks, so a process takes its own and then looks for another's.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

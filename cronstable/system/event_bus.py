@@ -1,7 +1,5 @@
 """Delivers events to subscribers without ever blocking the sender."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import AsyncIterator

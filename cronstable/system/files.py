@@ -4,8 +4,6 @@ Python retries most interrupted calls (PEP 475), but not rename, link and unlink
 taken effect, so a store must read back the result.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import stat

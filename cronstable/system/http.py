@@ -1,7 +1,5 @@
 """The HTTP client that the host shares with plugins. httpx is imported at the first request."""
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl

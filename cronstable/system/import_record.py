@@ -1,7 +1,5 @@
 """Remembers the host name under which this machine has imported its crontabs, so that it survives a new name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """TCP keepalive, which keeps a firewall from forgetting a quiet connection, and ends one whose peer is gone."""
 
-from __future__ import annotations
-
 import socket
 from typing import Final
 

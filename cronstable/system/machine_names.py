@@ -3,8 +3,6 @@
 Each is an abstract Unix socket of Linux. It has no file, and the kernel frees it when its process ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -3,8 +3,6 @@
 A share is any mount that is not known to be local. Every call on it may hang.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

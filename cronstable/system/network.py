@@ -1,7 +1,5 @@
 """What all senders of messages share: the choice of a proxy, and the words for a failed connection."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

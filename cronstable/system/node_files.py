@@ -1,7 +1,5 @@
 """Small files on the local disk, which a daemon leaves for the next one. They survive a reboot."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

@@ -4,8 +4,6 @@ The kernel drops the lock when the process ends, but not while it is slow or fro
 therefore knows that the writer of the words has ended. election/README.md lists the safeguards.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

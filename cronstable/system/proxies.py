@@ -1,7 +1,5 @@
 """Chooses the proxy for a URL from the usual environment variables."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from http.client import responses

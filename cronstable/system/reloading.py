@@ -1,7 +1,5 @@
 """Loads credentials from files, and loads them again when the files rotate."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Recognizes temporary errors that come from a limit of processes, threads, open files or memory."""
 
-from __future__ import annotations
-
 import errno
 import os
 from typing import Final

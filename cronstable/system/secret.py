@@ -1,7 +1,5 @@
 """Reads secrets for plugins on demand, without blocking the event loop or exposing their values."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field

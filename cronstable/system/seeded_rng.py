@@ -1,7 +1,5 @@
 """Random numbers for tests and simulations. A seed gives the same ones on every platform and Python version."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 The limit travels in a context variable, so that it also covers the plugins' calls of ``read_text_file``.
 """
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Callable, Hashable, Iterator

@@ -1,7 +1,5 @@
 """Merges many requests for the same background work into a few calls."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Lets many tasks share one read of a store."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import anyio

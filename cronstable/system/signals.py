@@ -1,7 +1,5 @@
 """The daemon's signals, and what they do while its event loop does not handle them."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Reads the text files that users write: YAML, crontabs, env files and secrets."""
 
-from __future__ import annotations
-
 import codecs
 import errno
 import os

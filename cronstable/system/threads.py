@@ -4,8 +4,6 @@ A hung mount blocks only its own lane. The pools of the standard library and any
 hangs in one of them keeps the process from exiting.
 """
 
-from __future__ import annotations
-
 import _thread
 import asyncio
 import sys

@@ -1,7 +1,5 @@
 """Lets one task sleep until another has work for it."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import anyio

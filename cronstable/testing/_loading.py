@@ -1,7 +1,5 @@
 """Loads the installed plugins and a test's configuration, with the daemon's loaders."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The messages that the notifier contract sends."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final, get_args
 

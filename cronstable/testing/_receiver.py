@@ -1,7 +1,5 @@
 """The receiver of the notifier contract, and the HTTP server in front of it."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -1,7 +1,5 @@
 """Builds and calls a notifier as the daemon does, for the notifier contract."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import logging

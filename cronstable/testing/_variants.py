@@ -1,7 +1,5 @@
 """The unusual configurations with which the validator contract calls a plugin."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Loads configurations for the validator contract, and records the calls of one plugin's checks."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from copy import deepcopy

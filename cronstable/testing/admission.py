@@ -1,7 +1,5 @@
 """Tools for testing an admission rule without a daemon: a loader and a fake view."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """The contract suite for an ``AdmissionRule``. Return a ``RuleHarness`` from the fixture ``harness``."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Iterator

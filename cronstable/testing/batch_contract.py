@@ -1,7 +1,5 @@
 """The contract of a state store that implements ``HasBatches``. It takes the harness of ``StateStoreContract``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import anyio

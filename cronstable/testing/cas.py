@@ -1,7 +1,5 @@
 """Harnesses for a ``CasStore``. They need no code that is specific to the store."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 

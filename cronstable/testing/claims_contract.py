@@ -1,7 +1,5 @@
 """The contract of a claim log, for lease stores with the capability OCCURRENCE_CLAIMS."""
 
-from __future__ import annotations
-
 from typing import Protocol, runtime_checkable
 
 import anyio

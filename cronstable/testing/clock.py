@@ -1,7 +1,5 @@
 """Virtual time for tests: a clock that the test controls, and an event loop that skips its waits."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import selectors

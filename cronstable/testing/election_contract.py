@@ -10,8 +10,6 @@ The factory is called inside the virtual loop. A backend without a lease impleme
 A world must not use threads or real sockets, except through ``LeaseWorld(real_io=True)``.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager

@@ -9,8 +9,6 @@ store faults. Two class attributes of a suite declare the optional methods of it
 Set ``keeps_nonce = True`` if the backend has the capability KEEPS_NONCE.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import ClassVar, Protocol, runtime_checkable

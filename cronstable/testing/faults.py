@@ -1,7 +1,5 @@
 """Fault injection for any lease or state store: lost requests and answers, delays, stale reads and tampering."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import assert_never

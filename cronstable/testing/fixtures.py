@@ -4,8 +4,6 @@ A module names its fixture ``harness`` or, as in earlier releases, ``door``. The
 here returns ``harness``, and a module's own ``door`` overrides that default.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import os

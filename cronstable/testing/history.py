@@ -1,7 +1,5 @@
 """Adds the broken promise, and the events that led to it, to each failure of a contract test."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections import deque

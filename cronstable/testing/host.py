@@ -1,7 +1,5 @@
 """A deterministic in-memory ``Host`` for plugin tests."""
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence

@@ -5,8 +5,6 @@
 A plan counts the requests of each method from 1. A callable plan receives the method, the URL and that number.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """The base of the contract suites. It rejects a subclass that overrides, removes or skips one of their tests."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable

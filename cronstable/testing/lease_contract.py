@@ -8,8 +8,6 @@
 Each test runs on a new, empty lease and on the real event loop.
 """
 
-from __future__ import annotations
-
 import inspect
 import itertools
 import threading

@@ -11,8 +11,6 @@ Add a test like this one to the module::
 ``certify`` only inspects the module's test classes. pytest runs them.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Iterable

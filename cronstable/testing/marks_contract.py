@@ -1,7 +1,5 @@
 """The contract of @reboot marks, for lease stores with the capability REBOOT_MARKS."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 

@@ -1,7 +1,5 @@
 """The reference lease store: in memory, linearisable, and with hooks for injecting faults."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager

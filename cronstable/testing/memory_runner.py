@@ -1,7 +1,5 @@
 """The reference runner on an engine in memory, and runners with planted bugs that ``RunnerContract`` must catch."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -1,7 +1,5 @@
 """The contract suite for a ``Notifier``. Return a ``NotifierHarness`` from the fixture ``harness``."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout

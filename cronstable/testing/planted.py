@@ -1,7 +1,5 @@
 """Lease stores with one deliberate bug each. The project's tests check that the contract suites catch them all."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """A TCP proxy that makes a real server fail or go silent."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress

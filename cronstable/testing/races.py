@@ -4,8 +4,6 @@ Races are not left to chance. The first call is paused at one line of the store'
 test is repeated for each line. A store that holds a lock at that line makes the rival wait.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """The contract suite for a ``Runner``. Return a ``RunnerHarness`` from the fixture ``harness``."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from dataclasses import replace

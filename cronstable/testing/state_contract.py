@@ -9,8 +9,6 @@ Each test runs on a new, empty store and on the real event loop. The store's lea
 ``LeaseStoreContract``. Subclass it separately, with a ``LeaseHarness`` for ``store.lease(name)``.
 """
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """The contract suite for a plugin's checks. Return a ``ValidatorHarness`` from the fixture ``harness``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from difflib import ndiff

@@ -3,8 +3,6 @@
 The rule reads only the job's other fields. So a command can apply it to the answer of a node before 2.8.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 GET /audit and the refusal of a rerun give the same explanation.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from cronstable.api import JobHistory

@@ -3,8 +3,6 @@
 GET /audit applies these rules. A command applies them itself for a node before 2.8, and for the runs of a dry run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -4,8 +4,6 @@ POST /rerun/step applies these rules. They read only the answers of the older ro
 itself for a node before 2.8. The node keeps nothing between two requests: the client brings the ``cursor`` back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

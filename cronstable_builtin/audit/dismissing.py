@@ -1,7 +1,5 @@
 """Gives undone occurrences up, or closes a job's incident, with a row that says who did so and why."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from typing import Final

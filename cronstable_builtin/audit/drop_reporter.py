@@ -1,7 +1,5 @@
 """Reports an occurrence as missed if its job needs each one, and ``Forbid``, ``Replace`` or the like has dropped it."""
 
-from __future__ import annotations
-
 import logging
 
 from attrs import define

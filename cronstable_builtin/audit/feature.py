@@ -1,7 +1,5 @@
 """Builds the audit, and connects it to the daemon."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from attrs import evolve

@@ -1,7 +1,5 @@
 """Collects what the whole cluster knows of the past of some jobs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace as replace_fields

@@ -1,7 +1,5 @@
 """Logs a warning when an edit gives a job a second run on a day, or none. ``cronstable diff`` has the same rule."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Collects the open alerts of all nodes, so that each alert has an entry in the list of what is to repair."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import MappingProxyType
 

@@ -1,7 +1,5 @@
 """Reads a job's history from this node's store and memory. Audits on this node and on its peers use it."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Has the skips of a pause judged again when it ends, for the jobs with ``onPaused: repair``."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

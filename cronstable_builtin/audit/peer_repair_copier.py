@@ -3,8 +3,6 @@
 That row would otherwise count as not done again while the peer is away, and a rerun would do the work twice.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from attrs import define

@@ -3,8 +3,6 @@
 Without them, the node would not list the undone work of a job that was removed or disabled before it came.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from attrs import define

@@ -1,7 +1,5 @@
 """Tells the operator of a store that went back in time, and corrects its history."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Notices that a member has left with its store, or is back with an empty one."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Knows which histories are not stored in the order of their times. A read of their newest rows can miss others."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final

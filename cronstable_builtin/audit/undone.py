@@ -1,7 +1,5 @@
 """Keeps in memory which occurrences are undone, and which jobs have new rows."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Keeps the rows of undone work on every node, so that a failure does not leave the cluster with its node."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

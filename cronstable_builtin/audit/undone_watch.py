@@ -1,7 +1,5 @@
 """Reads the histories from which ``UndoneList`` gets the undone occurrences."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from enum import Enum, auto

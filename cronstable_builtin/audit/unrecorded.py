@@ -3,8 +3,6 @@
 No node saw those occurrences fall due, so only the histories of all nodes show them. See leaseless/README.md.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

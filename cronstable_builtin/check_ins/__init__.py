@@ -3,8 +3,6 @@
 Start at ``observer.py``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Implements ``monitor``: pings a service such as healthchecks when a run starts and ends."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """Parses and checks a job's ``monitor`` section, and renders its address templates."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from functools import lru_cache

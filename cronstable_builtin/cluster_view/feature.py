@@ -1,7 +1,5 @@
 """Builds the view of the cluster, and connects it to the daemon."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from cronstable.daemon.components.components import Components

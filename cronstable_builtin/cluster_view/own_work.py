@@ -1,7 +1,5 @@
 """Finds this node's active runs, waiting retries and waiting attempts."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 

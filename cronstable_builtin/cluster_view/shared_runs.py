@@ -1,7 +1,5 @@
 """Answers the questions of the web API, of plugins and of other features about the runs of all nodes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import Final

@@ -5,8 +5,6 @@ cannot reach a later run, whatever the clocks say. The leader of a job with admi
 through ``LeaderCalls``, because attempts may wait there while it is idle.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

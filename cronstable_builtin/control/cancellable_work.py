@@ -1,7 +1,5 @@
 """Names and cancels this node's work on a job."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from typing import Final

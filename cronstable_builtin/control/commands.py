@@ -1,7 +1,5 @@
 """Executes operator commands, such as a start, a rerun or a pause, and records who gave each one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Takes this node out of the election while its runs and its API go on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

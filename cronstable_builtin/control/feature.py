@@ -1,7 +1,5 @@
 """Builds what executes the commands of operators, and connects it to the daemon."""
 
-from __future__ import annotations
-
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import SnapshotFields, feature_hook
 from cronstable.daemon.phases import Phases

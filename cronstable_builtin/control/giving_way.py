@@ -1,7 +1,5 @@
 """Leaves the lead to a whole node while this node cannot run a job. The README of ``cluster_view`` has the reasons."""
 
-from __future__ import annotations
-
 import logging
 import math
 from typing import Final

@@ -1,7 +1,5 @@
 """Chooses where idempotency keys are kept: beside the claim log, in the state store, or in memory."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from cronstable.config.loaded import LoadedConfig

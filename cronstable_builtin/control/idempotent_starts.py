@@ -1,7 +1,5 @@
 """Starts at most one run per idempotency key: reserves the key, starts the run, and confirms the start."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable

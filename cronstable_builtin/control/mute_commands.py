@@ -1,7 +1,5 @@
 """Mutes and unmutes jobs for the whole cluster, and reports which nodes may still send their messages."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from cronstable.engine.gate.rules.pauses import PauseChange

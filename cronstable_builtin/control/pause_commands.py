@@ -1,7 +1,5 @@
 """Pauses and resumes jobs for the whole cluster, and reports which nodes are known to have the change."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Checks manual starts against the pools. Only the leader knows a pool's use, so other nodes ask it for a permit."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from attrs import define

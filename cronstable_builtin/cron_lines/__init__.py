@@ -4,8 +4,6 @@ This module registers the validator. ``watch.py`` checks the crontabs while the 
 catch-up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from cronstable.api import Job, Json, Problem, hookimpl

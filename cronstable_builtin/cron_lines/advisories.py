@@ -1,7 +1,5 @@
 """Compares this machine's crontabs with the imported jobs at a load. No finding is an error."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from cronstable.cli.crontab_import.duplicates import find_duplicates

@@ -1,7 +1,5 @@
 """Selects the jobs to compare with cron's lines, and describes the duplicates. No text quotes a command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

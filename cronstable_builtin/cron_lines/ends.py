@@ -1,7 +1,5 @@
 """Finds up to when cron may have run the line of an imported job, as between ``switch to-cron`` and ``from-cron``."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Mapping, Sequence

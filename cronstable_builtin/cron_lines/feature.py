@@ -1,7 +1,5 @@
 """Builds the watch over cron's lines, and connects it to the daemon."""
 
-from __future__ import annotations
-
 from cronstable.cli.crontab_import.machine import Machine
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies

@@ -1,7 +1,5 @@
 """Remembers what the messages have told, and limits their number."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

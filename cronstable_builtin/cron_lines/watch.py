@@ -1,7 +1,5 @@
 """Compares this machine's crontabs with the imported jobs each minute, and sends a message about new duplicates."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from functools import partial

@@ -4,8 +4,6 @@ This module has the schema and the hook. The others are imported only if a job u
 The runner is listed and disabled as a part of the plugin ``builtin.jobs``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Turns the body of an answer into a run's output: decoded, masked, and with overlong lines shortened."""
 
-from __future__ import annotations
-
 import codecs
 import html
 import json

@@ -1,7 +1,5 @@
 """Renders the body of a request from a sandboxed template. A mistake fails the run, so no wrong body is sent."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Finds the charset that a request or an answer declares."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """The resources that all HTTP jobs share: the connections, their limits, and the TLS contexts."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Formats a request for ``cronstable try --dry-run``, without its secrets."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

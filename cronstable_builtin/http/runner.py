@@ -1,7 +1,5 @@
 """Runs a job as one HTTP request. The run lasts as long as its request, so no other daemon can follow it."""
 
-from __future__ import annotations
-
 import json
 import math
 import ssl

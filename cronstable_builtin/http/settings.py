@@ -1,7 +1,5 @@
 """Parses a job's ``http`` section. Secrets are not read until a run starts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Jinja2 parses the template with a marker in place of each value. The values are then put into the parsed tree.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from ast import literal_eval

@@ -1,7 +1,5 @@
 """Follows the other daemons' updates, to learn when each has stopped and what a lost one has left behind."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from attrs import define

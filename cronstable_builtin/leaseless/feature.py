@@ -1,7 +1,5 @@
 """Builds what an election without a lease needs, and connects it to the daemon."""
 
-from __future__ import annotations
-
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import feature_hook
 from cronstable.daemon.phases import Phases

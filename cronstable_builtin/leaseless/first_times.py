@@ -1,7 +1,5 @@
 """Keeps the occurrences of a new cluster's first seconds aside, until it is clear whether a node has failed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from attrs import define

@@ -1,7 +1,5 @@
 """Finds the run that a job's former owner is still finishing, where the nodes elect among themselves."""
 
-from __future__ import annotations
-
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig

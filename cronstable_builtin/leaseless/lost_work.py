@@ -1,7 +1,5 @@
 """Finds and reports the work that a cluster without a claim log has lost."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Keeps the work that this node has left to another, until it knows the result."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Applies what a job's other owners have done to this node's retries and alerts, if no state store is shared."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from attrs import define

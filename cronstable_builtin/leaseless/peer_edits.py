@@ -1,7 +1,5 @@
 """Looks for an edit of this node's files when a peer has another job set. The edit may be on its way to this node."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

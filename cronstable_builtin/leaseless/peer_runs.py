@@ -1,7 +1,5 @@
 """Moves durable runs between peers that share no state store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from attrs import define

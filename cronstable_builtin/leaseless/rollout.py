@@ -4,8 +4,6 @@ The owner of a job may change at any moment then. So it asks its peers before a 
 that the previous owner has left.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress

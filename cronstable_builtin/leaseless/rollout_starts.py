@@ -1,7 +1,5 @@
 """Starts the occurrences that a rollout has left open, after asking the peers. See ``rollout.py``."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Announces a problem that several nodes can see, and its end. The cluster sends each message once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 

@@ -1,7 +1,5 @@
 """Finds that the nodes have different jobs, and that they agree again."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

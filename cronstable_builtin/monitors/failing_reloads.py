@@ -1,7 +1,5 @@
 """Finds that nodes keep failing to reload their files, and that all have loaded them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

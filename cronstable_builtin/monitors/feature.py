@@ -1,7 +1,5 @@
 """Builds the monitors, and connects them to the daemon."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from cronstable.daemon.components.components import Components

@@ -1,7 +1,5 @@
 """Checks each job's ``sla`` limits once a minute, and reports each breach once."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Finds that fewer nodes than ``notify.minNodes`` are up, and that enough are up again."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

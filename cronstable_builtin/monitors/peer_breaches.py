@@ -1,7 +1,5 @@
 """Shares the ``sla`` breaches that were told with the nodes that share no state store with this one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import islice
 

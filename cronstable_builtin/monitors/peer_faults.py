@@ -1,7 +1,5 @@
 """Shows each node's broken plugins and undelivered reports on the other nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Watches the jobs that ``onNodes`` keeps off this node, and reports an occurrence for which none of theirs is up."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

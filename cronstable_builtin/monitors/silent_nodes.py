@@ -1,7 +1,5 @@
 """Announces that another node has gone silent, and that it is back. The cluster sends each message once."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Collects the input of a job's ``sla`` checks. It all comes from stored records, so it survives a restart."""
 
-from __future__ import annotations
-
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig

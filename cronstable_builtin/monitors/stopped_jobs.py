@@ -1,7 +1,5 @@
 """Finds the jobs that do not run because the nodes differ, and that all of them run again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice

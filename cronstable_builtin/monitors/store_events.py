@@ -1,7 +1,5 @@
 """Announces that this node's state store fails, and that it works again."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from attrs import define

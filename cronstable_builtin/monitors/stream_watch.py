@@ -1,7 +1,5 @@
 """Watches the daemon's stdout and stderr, and reports the runs that hang on them."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from typing import Final

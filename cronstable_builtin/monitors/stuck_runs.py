@@ -1,7 +1,5 @@
 """Reports a run that cannot be ended, or that is overdue and has outlasted several occurrences of its job."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

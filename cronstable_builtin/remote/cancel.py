@@ -1,7 +1,5 @@
 """``cronstable cancel``, which ends a job's runs on whichever node has them."""
 
-from __future__ import annotations
-
 import click
 
 from cronstable.cli.terminal import sanitize, show_json

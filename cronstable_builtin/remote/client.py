@@ -1,7 +1,5 @@
 """A blocking HTTP client for the API of a running node."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

@@ -1,7 +1,5 @@
 """The commands ``pause``, ``resume``, ``drain`` and ``undrain``. ``mute.py`` uses the public helpers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

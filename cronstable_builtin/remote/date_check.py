@@ -3,8 +3,6 @@
 Commands read a date in the job's present zone, but an occurrence keeps the date of the zone under which it was due.
 """
 
-from __future__ import annotations
-
 from datetime import tzinfo
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """``cronstable diff``, which compares the jobs of a running node with a configuration."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Warns in ``diff`` of a moved schedule. The rule is in ``cronstable/model/schedule_moves.py``."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Predicts for ``diff`` which job gets the past of which. It applies the daemon's rules to the masked definitions."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping, Sequence

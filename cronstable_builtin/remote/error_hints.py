@@ -3,8 +3,6 @@
 The requests carry the caller's token, so a hint never names a job that the token may not see.
 """
 
-from __future__ import annotations
-
 import fnmatch
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress

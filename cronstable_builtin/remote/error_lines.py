@@ -1,7 +1,5 @@
 """Asks a node for the error lines of failed runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 from urllib.parse import urlencode

@@ -1,7 +1,5 @@
 """``cronstable health``, a probe for containers and scripts."""
 
-from __future__ import annotations
-
 import json
 import threading
 from typing import Final

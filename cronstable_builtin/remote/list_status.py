@@ -1,7 +1,5 @@
 """The commands ``list`` and ``status``, which show the jobs of a running node."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """``cronstable logs --grep``, which searches the output of a job's runs on the node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import tzinfo

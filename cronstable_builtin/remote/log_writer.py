@@ -1,7 +1,5 @@
 """Writes the lines of a log to the terminal or to a file, and the notices about them to standard error."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Sequence

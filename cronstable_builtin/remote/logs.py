@@ -1,7 +1,5 @@
 """``cronstable logs``, which prints, follows, saves or searches the output of runs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """The commands ``mute`` and ``unmute``. They select jobs and print their answers as ``pause`` and ``resume`` do."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """``cronstable next``. It replaces the host's command, and can also look up a job on a node."""
 
-from __future__ import annotations
-
 import os
 from datetime import UTC, datetime, tzinfo
 from functools import partial

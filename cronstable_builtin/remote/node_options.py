@@ -1,7 +1,5 @@
 """The options that select a node, and the completion of job names and tags."""
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence

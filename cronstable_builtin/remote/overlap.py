@@ -1,7 +1,5 @@
 """Starts a job, and asks or warns if another node already runs it or its time has succeeded."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping
 from datetime import UTC, tzinfo

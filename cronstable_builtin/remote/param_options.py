@@ -1,7 +1,5 @@
 """The options ``-p`` and ``--param-from`` of the commands that start runs."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Says what else a pause does: which jobs come after the paused one, and which needed occurrences it skips."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The commands ``pressure``, ``duplicates``, ``suggest`` and ``calendar``, which analyse a node's schedules."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import urlencode
 

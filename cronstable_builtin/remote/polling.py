@@ -3,8 +3,6 @@
 They poll, because the events of a node cover only that node, and a load balancer may send each request to another.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Words a node's refusal for the command line: with the job's name and with options, and without fields of the API."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import UTC, tzinfo

@@ -1,7 +1,5 @@
 """Offers a rerun to a person who types ``cronstable run`` for a job with work to repair. A new run repairs nothing."""
 
-from __future__ import annotations
-
 from datetime import tzinfo
 from functools import partial
 

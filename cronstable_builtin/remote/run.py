@@ -1,7 +1,5 @@
 """``cronstable run``, which starts a job on a running node."""
 
-from __future__ import annotations
-
 from datetime import UTC
 from functools import partial
 from http import HTTPStatus

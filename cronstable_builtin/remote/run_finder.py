@@ -1,7 +1,5 @@
 """Finds the runs that ``cronstable logs -f`` has yet to show."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

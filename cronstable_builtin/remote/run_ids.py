@@ -1,7 +1,5 @@
 """Looks up run IDs, which users may abbreviate."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable.cli.terminal import sanitize

@@ -1,7 +1,5 @@
 """Resolves and checks the time of ``cronstable run --scheduled-at``."""
 
-from __future__ import annotations
-
 from datetime import UTC
 
 import click

@@ -1,7 +1,5 @@
 """The jobs that a command selects by names, patterns and ``--tag``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 

@@ -1,7 +1,5 @@
 """Finds the file and line where a job's key is written."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 

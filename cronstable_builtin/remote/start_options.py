@@ -1,7 +1,5 @@
 """What ``run``, ``rerun`` and ``backfill`` share: the node's time, and a job's occurrences."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from datetime import tzinfo
 from typing import Final

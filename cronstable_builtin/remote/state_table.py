@@ -1,7 +1,5 @@
 """Shows the states of jobs and runs: as a word, in a colour, as sums, and as the verdict of a table."""
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import Container, Sequence

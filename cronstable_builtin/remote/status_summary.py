@@ -1,7 +1,5 @@
 """Writes the verdict of ``cronstable status``: the sums of the jobs, the leader, and the node's problems."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from datetime import UTC

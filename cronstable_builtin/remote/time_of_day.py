@@ -1,7 +1,5 @@
 """Interprets a time of day, such as 23:00, in a job's time zone."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from zoneinfo import ZoneInfo

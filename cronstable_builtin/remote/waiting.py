@@ -1,7 +1,5 @@
 """Puts the ends of runs, waiting attempts, retries, pools and the skips of admission rules into words."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator, Sequence
 from typing import Final, NotRequired

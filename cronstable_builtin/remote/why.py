@@ -1,7 +1,5 @@
 """``cronstable why``, which explains why a job ran, was skipped or missed, or is waiting."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, tzinfo

@@ -1,7 +1,5 @@
 """Finds the outcome of an occurrence in the job's history, which outlives the decisions that a node remembers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final, NotRequired

@@ -1,7 +1,5 @@
 """Explains why a job's schedule does not match a given time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from http import HTTPStatus

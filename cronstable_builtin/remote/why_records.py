@@ -1,7 +1,5 @@
 """Fetches the decisions and the runs from which ``cronstable why`` answers."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from datetime import datetime, tzinfo

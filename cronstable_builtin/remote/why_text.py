@@ -1,7 +1,5 @@
 """Writes the answer of ``cronstable why`` as text. The first line is the answer, and the last one the repair."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final

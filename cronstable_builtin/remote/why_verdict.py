@@ -1,7 +1,5 @@
 """Decides what has become of an occurrence, from the nodes' decisions and the job's history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Combines the plans for several reruns, so that each occurrence is repeated once and after its parents."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from cronstable.engine.occurrences.ids import format_scheduled_at

@@ -1,7 +1,5 @@
 """Records an operator's word that the work of an occurrence is done, and starts its children."""
 
-from __future__ import annotations
-
 import anyio
 from attrs import define
 

@@ -1,7 +1,5 @@
 """Keeps a manual run and a retry from doing the same work, on any two nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 

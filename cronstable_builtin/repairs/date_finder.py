@@ -1,7 +1,5 @@
 """Decides the date and the zone of each run, so that no edit changes those of an occurrence. See README.md."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import suppress

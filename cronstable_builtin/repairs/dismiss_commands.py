@@ -1,7 +1,5 @@
 """Executes a dismissal or a confirmation, on the node whose runs it is about."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Builds the repairs, and connects them to the daemon."""
 
-from __future__ import annotations
-
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import feature_hook
 from cronstable.daemon.phases import Phases

@@ -1,7 +1,5 @@
 """Ends the retries and starts the children of a run that was presumed interrupted or lost, but has succeeded."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Container
 from typing import Final

@@ -1,7 +1,5 @@
 """Gives the commands the histories from which they judge an occurrence, as the audit does."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Final

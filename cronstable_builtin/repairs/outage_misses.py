@@ -1,7 +1,5 @@
 """Applies ``onMissed`` to the occurrences that were missed because the state store did not answer."""
 
-from __future__ import annotations
-
 import logging
 from bisect import insort
 from typing import Final

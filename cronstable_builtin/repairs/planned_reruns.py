@@ -1,7 +1,5 @@
 """Decides from their standings which occurrences a rerun repeats, and when it is refused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 

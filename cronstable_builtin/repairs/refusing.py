@@ -1,7 +1,5 @@
 """Turns a refusal with a code into the outcome of a command."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from cronstable.plugin.contract.commands import Refused

@@ -1,7 +1,5 @@
 """Gives an occurrence that waited while its job was renamed a further attempt under the new name."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

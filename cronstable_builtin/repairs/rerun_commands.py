@@ -1,7 +1,5 @@
 """Executes the commands to rerun, on the node that receives them. ``rerun_planner.py`` plans and adds the attempts."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final

@@ -4,8 +4,6 @@ The leader first names the attempts, and is then asked to add exactly those. A r
 adds each attempt once. An occurrence with a pending retry gets no further attempt: its retry starts at once.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

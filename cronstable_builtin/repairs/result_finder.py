@@ -1,7 +1,5 @@
 """Finds how an occurrence of any job has ended, and whether an attempt of it is still in progress."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from attrs import define

@@ -3,8 +3,6 @@
 Start at ``observer.py`` for the first, and at ``memory_limit.py`` for the second.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

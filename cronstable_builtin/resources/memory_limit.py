@@ -1,7 +1,5 @@
 """Implements ``memoryLimit``: ends a command whose processes together use more."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -3,8 +3,6 @@
 psutil is imported late, because most daemons never measure a job.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

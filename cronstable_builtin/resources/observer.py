@@ -1,7 +1,5 @@
 """Implements ``monitorResources``: samples the CPU and memory use of runs. It enforces no limit."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

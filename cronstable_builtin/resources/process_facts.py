@@ -3,8 +3,6 @@
 On Linux, psutil first reads /proc/PID/stat. That blocks while the process waits for a share within an exec.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

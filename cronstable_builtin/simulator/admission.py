@@ -1,7 +1,5 @@
 """Runs the daemon's admission queue in a simulated process."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol

@@ -4,8 +4,6 @@ The checker derives deadlines, terms and claims from requests, stored records an
 the rules under test.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from typing import Final

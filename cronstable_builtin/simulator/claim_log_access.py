@@ -1,7 +1,5 @@
 """A simulated process's requests to the claim log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from cronstable.engine.claims.rules.session import Session

@@ -1,7 +1,5 @@
 """Runs the daemon's ``ClaimWriter`` in a fiber, and shows the checker what it does."""
 
-from __future__ import annotations
-
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.driver import STOP_TIMEOUT
 from cronstable.engine.claims.launch import ClaimLauncher

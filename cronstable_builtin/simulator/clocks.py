@@ -1,7 +1,5 @@
 """The wall and boot clocks of a simulated node. They can step, drift and freeze."""
 
-from __future__ import annotations
-
 import math
 
 from cronstable.model.clock import Instant, Seconds

@@ -1,7 +1,5 @@
 """``cronstable simulate``, which runs the configured jobs on simulated nodes in virtual time."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

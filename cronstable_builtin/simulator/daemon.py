@@ -1,7 +1,5 @@
 """A simulated daemon: one process with a scheduler, a lease driver and a claims driver."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from cronstable.engine.claims.client import ClaimLogClient

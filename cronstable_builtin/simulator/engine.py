@@ -4,8 +4,6 @@ Events run in the order of (time, a seeded number, age), so a seed replays exact
 because its order of cancellation varies. Simulation time is in seconds from 0.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

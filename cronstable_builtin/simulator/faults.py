@@ -1,7 +1,5 @@
 """The faults of a simulation, and the random plan of them that is drawn before it starts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """The lease behaviour of each simulated backend."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final

@@ -1,7 +1,5 @@
 """The simulated lease driver. It carries out the commands of the real lease rules and decides nothing itself."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import assert_never
 

@@ -1,7 +1,5 @@
 """The simulated store and the network to it: latency, lost requests and answers, watches and lease expiry."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """A simulated machine and the process that runs on it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from cronstable.model.clock import Instant, Seconds

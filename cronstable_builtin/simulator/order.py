@@ -1,7 +1,5 @@
 """Checks that no pool exceeds its limit (A1) and that no job starts ahead of its parents (A2)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from cronstable.model.clock import EpochSeconds

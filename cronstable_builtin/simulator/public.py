@@ -1,7 +1,5 @@
 """The public names of the simulator. Programs import them from ``cronstable.testing.sim``."""
 
-from __future__ import annotations
-
 from cronstable_builtin.simulator.faults import ALL_KINDS, Fault, FaultType, Kind, Moment
 from cronstable_builtin.simulator.flavour import FLAVOURS
 from cronstable_builtin.simulator.shrink import shrink

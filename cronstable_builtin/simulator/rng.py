@@ -1,7 +1,5 @@
 """The ticks of simulated time, and the random numbers that depend on it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

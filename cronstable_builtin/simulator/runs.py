@@ -1,7 +1,5 @@
 """The simulated scheduler, launcher and retry driver, built on the daemon's own rules."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Reduces a failed simulation to the few faults that cause its violation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Final

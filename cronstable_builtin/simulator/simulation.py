@@ -1,7 +1,5 @@
 """Runs one simulation: starts the daemons, injects the faults and collects the result."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import replace

@@ -4,8 +4,6 @@ The jump covers a whole number of renewals and ends shortly before the next occu
 later event. README.md explains why.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from dataclasses import replace

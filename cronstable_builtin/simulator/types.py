@@ -1,7 +1,5 @@
 """The input and the output of a simulation."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

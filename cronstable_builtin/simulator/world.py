@@ -1,7 +1,5 @@
 """The state that all parts of a simulation share: settings, time, machines, the stored lease and the event log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

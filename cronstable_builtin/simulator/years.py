@@ -1,7 +1,5 @@
 """Simulates years as independent months, in parallel processes, and adds up the results."""
 
-from __future__ import annotations
-
 import gc
 import math
 import multiprocessing

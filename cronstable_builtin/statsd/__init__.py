@@ -1,7 +1,5 @@
 """The job key ``statsd``, which sends metrics of each run over UDP. Start at ``observer.py``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final

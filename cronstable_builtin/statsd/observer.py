@@ -1,7 +1,5 @@
 """Implements ``statsd``: sends metrics of each run over UDP, best effort."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

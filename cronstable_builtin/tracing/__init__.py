@@ -1,7 +1,5 @@
 """OpenTelemetry spans for runs. The ``OTEL_*`` variables configure them. Start at ``observer.py``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cronstable.api import ObserverProvider, hookimpl

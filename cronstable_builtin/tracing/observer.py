@@ -3,8 +3,6 @@
 The SDK reads its settings from ``OTEL_*`` and exports in its own thread. It is imported only if an endpoint is set.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Mapping, MutableMapping
 from contextlib import asynccontextmanager, suppress

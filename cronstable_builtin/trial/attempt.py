@@ -1,7 +1,5 @@
 """Runs one attempt with the components that the daemon uses, and without its stores, reporters and retries."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """Replaces the caller's environment by that of a service."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import re

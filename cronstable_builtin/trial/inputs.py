@@ -1,7 +1,5 @@
 """Finds the job to try, its time, its parameters and its user, or fails the command with a remedy."""
 
-from __future__ import annotations
-
 import math
 import os
 import socket

@@ -1,7 +1,5 @@
 """Shows the output of the run, and the messages of the engine."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

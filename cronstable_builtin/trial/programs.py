@@ -1,7 +1,5 @@
 """Finds the programs for which the caller's PATH and a service's PATH give different results."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

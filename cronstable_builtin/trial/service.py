@@ -1,7 +1,5 @@
 """Reads the variables that the systemd unit and the Ansible role give to the daemon."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Finds the variables with which a trial would work on other values than the caller expects."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Set
 from typing import Final

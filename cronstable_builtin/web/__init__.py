@@ -3,8 +3,6 @@
 This module registers the plugin. aiohttp is imported only when the service is created.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The ``web`` service: runs one aiohttp application on the configured listeners."""
 
-from __future__ import annotations
-
 from typing import Final, cast
 
 import anyio

@@ -1,7 +1,5 @@
 """Parses the ``web`` section and resolves its secrets."""
 
-from __future__ import annotations
-
 import hmac
 import itertools
 import math

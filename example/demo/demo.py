@@ -5,8 +5,6 @@ it with single keys. Otherwise set a script, such as ``DEMO_SCRIPT="wait run; ki
 ``DEMO_PORT`` is the first node's port (8080 by default, 0 for any free ports).
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

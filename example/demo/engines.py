@@ -1,7 +1,5 @@
 """The engines of ``make demo-runners``: an HTTP server, a stand-in for Kubernetes, and Redis with a Celery worker."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Configures, starts and queries the demo's daemons."""
 
-from __future__ import annotations
-
 import fcntl
 import http.client
 import json

@@ -4,8 +4,6 @@ Run it with ``make demo-runners``. The keys, ``DEMO_SCRIPT`` and ``DEMO_PORT`` w
 until each durable job has started, and ``wait takeover`` until each has finished a run that was taken over.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The demo's election backends: a directory, etcd, PostgreSQL, gossip and a fake Kubernetes API server."""
 
-from __future__ import annotations
-
 import http.client
 import runpy
 import shutil

@@ -1,7 +1,5 @@
 """Fixtures that parse the sources and list the imports of a subprocess."""
 
-from __future__ import annotations
-
 import ast
 import gc
 import subprocess

@@ -1,7 +1,5 @@
 """The documentation matches the code: names, keys, reasons, endpoints, commands and examples."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import os

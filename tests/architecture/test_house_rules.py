@@ -1,7 +1,5 @@
 """Checks that the committed files work on any machine."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

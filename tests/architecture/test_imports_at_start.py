@@ -1,7 +1,5 @@
 """Checks that frequently used commands avoid expensive imports."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

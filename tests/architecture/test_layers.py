@@ -1,7 +1,5 @@
 """Checks the rules of imports that the contracts in pyproject.toml cannot express."""
 
-from __future__ import annotations
-
 import ast
 import graphlib
 import re

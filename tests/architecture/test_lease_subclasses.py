@@ -1,7 +1,5 @@
 """Checks that the plugins' elections hide no private member of ``LeaseBackend``."""
 
-from __future__ import annotations
-
 import inspect
 import re
 

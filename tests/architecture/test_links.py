@@ -1,7 +1,5 @@
 """Every link in a page leads somewhere, and so does every page that a message, a docstring or a comment names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

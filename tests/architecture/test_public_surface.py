@@ -1,7 +1,5 @@
 """The stub of ``cronstable.api``, its aliases, and the example of each hook."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import textwrap

@@ -1,7 +1,5 @@
 """Checks the schemas of the project's own plugins, which the host trusts at start."""
 
-from __future__ import annotations
-
 from jsonschema import Draft202012Validator
 
 from cronstable.config.schema import compose

@@ -1,7 +1,5 @@
 """Checks that the sources sleep only through the injected clock. Ruff checks their other uses of time and chance."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fixtures: real daemons and Chromium pages. A page must log no errors and contact no other host."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

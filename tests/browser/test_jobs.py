@@ -1,7 +1,5 @@
 """The job table, the job drawer, and the incidents and schedule views in a real browser."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """The dashboard's loading states, and its updates when delayed data arrives."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

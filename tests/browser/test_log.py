@@ -1,7 +1,5 @@
 """The log tab in a real browser: reconnects, time zones, and paging, search and download of a long log."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

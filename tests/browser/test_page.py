@@ -1,7 +1,5 @@
 """The whole dashboard: escaping, access control, recovery and accessibility."""
 
-from __future__ import annotations
-
 import re
 import signal
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Validates the configurations in ``example/etcd``."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The compose files in ``example`` describe valid clusters."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Validates the manifests and configurations in the manual and in ``example/kubernetes``."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

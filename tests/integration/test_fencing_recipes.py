@@ -1,7 +1,5 @@
 """Runs each recipe in example/fencing, and checks that it rejects writes from an older term."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import http.client

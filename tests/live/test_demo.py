@@ -1,7 +1,5 @@
 """Tests the commands and the output of the demo on each backend. The failovers themselves are tested in ``live``."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

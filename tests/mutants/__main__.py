@@ -5,8 +5,6 @@
 A name may be a pattern, such as ``'retry-*'``. The exit status is 1 unless every selected fault is caught.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

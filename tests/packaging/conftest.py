@@ -1,7 +1,5 @@
 """Builds wheels of the host and all plugins, and installs them into a fresh virtual environment."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The installed programs, run from outside the checkout."""
 
-from __future__ import annotations
-
 import ast
 import hashlib
 import json

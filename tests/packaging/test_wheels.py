@@ -1,7 +1,5 @@
 """The contents and metadata of the wheels."""
 
-from __future__ import annotations
-
 import tomllib
 import zipfile
 from collections.abc import Mapping

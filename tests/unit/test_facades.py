@@ -1,7 +1,5 @@
 """Tests the constants of ``cronstable.cluster``, whose values the released surfaces do not record."""
 
-from __future__ import annotations
-
 import importlib
 
 

@@ -1,7 +1,5 @@
 """The command line of ``cronstable test-alert``."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

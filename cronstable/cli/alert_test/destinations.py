@@ -1,7 +1,5 @@
 """Lists the distinct destinations of a configuration, and builds their sample messages."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

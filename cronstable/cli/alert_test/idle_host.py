@@ -1,7 +1,5 @@
 """The ``Host`` that reporters get during ``cronstable test-alert``."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Sends the sample of one destination, once and without retries, and ends the incident that it may have opened."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import cast

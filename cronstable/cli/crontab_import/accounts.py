@@ -1,7 +1,5 @@
 """Asks this machine whether cron can start a job for an account."""
 
-from __future__ import annotations
-
 import ctypes
 import grp
 import os

@@ -1,7 +1,5 @@
 """The command line of ``cronstable import crontab``, and its warnings about the import as a whole."""
 
-from __future__ import annotations
-
 import os.path
 from collections.abc import Iterable, Iterator, Sequence
 from typing import BinaryIO, Final

@@ -1,7 +1,5 @@
 """Decides for each line of a crontab whether it moves, and reports those that stay."""
 
-from __future__ import annotations
-
 import os.path
 from collections.abc import Callable, Container
 from functools import cache

@@ -1,7 +1,5 @@
 """Describes which files and settings the cron daemons of Debian, Red Hat and Alpine read. The rules are pure."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -1,7 +1,5 @@
 """Checks the result of an import with the daemon's own loader, before anything is printed or written."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from functools import partial

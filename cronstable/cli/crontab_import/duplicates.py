@@ -1,7 +1,5 @@
 """Finds the imported jobs whose lines cron runs too, before the switch or because a line has come back."""
 
-from __future__ import annotations
-
 import json
 import os.path
 import re

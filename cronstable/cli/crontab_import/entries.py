@@ -1,7 +1,5 @@
 """Reads the entries of one crontab, and finds the doubts that its text raises."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 The names of files and jobs begin with the host's name, so that the files of several servers fit into one folder.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import defaultdict

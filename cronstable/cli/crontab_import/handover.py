@@ -1,7 +1,5 @@
 """Writes the shell commands at the end of the printed form, which do the work of ``cronstable switch``."""
 
-from __future__ import annotations
-
 import os.path
 import shlex
 from collections.abc import Iterator, Sequence

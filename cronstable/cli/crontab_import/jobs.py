@@ -1,7 +1,5 @@
 """Gives each entry the settings that it had under cron, and lists what changes. The rules are pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the crontabs of this machine, and what its cron gives to their jobs. It only reads."""
 
-from __future__ import annotations
-
 import errno
 import glob
 import os

@@ -1,7 +1,5 @@
 """Finds where cron has sent the output of a line. The rules are pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the lines that a tool has marked as its own, and would write back after the move. The rules are pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Turns the imported lines of a crontab into comments and back, and identifies them. The rules are pure."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Container, Sequence

@@ -1,7 +1,5 @@
 """Names the jobs of an imported crontab after their work."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections import defaultdict

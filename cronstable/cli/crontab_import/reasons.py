@@ -4,8 +4,6 @@ Cron stays on after the move, so a line that stays there costs nothing. A line m
 A cause says that cron skips something only if that is certain.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from msgspec import Struct

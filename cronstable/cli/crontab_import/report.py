@@ -1,7 +1,5 @@
 """Tells the person who imports what stays with cron, and what changes."""
 
-from __future__ import annotations
-
 import click
 from msgspec import Struct, field
 

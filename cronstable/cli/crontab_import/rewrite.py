@@ -1,7 +1,5 @@
 """Replaces crontabs: all of them, or none."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -1,7 +1,5 @@
 """``cronstable switch``, which takes the imported lines out of cron, and puts them back."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 Each pattern describes what is certain, and not all that a cron accepts. A test compares them with the real programs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from enum import Enum, auto

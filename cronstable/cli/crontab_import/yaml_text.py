@@ -1,7 +1,5 @@
 """Formats imported jobs as a configuration that a person can read and change."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

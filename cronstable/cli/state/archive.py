@@ -4,8 +4,6 @@ A header is followed by one line per stream or document, each with a digest. A t
 later line replaces an earlier one for the same item, so an interrupted backup can resume by appending.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Finds damage in a state store, using the store's own inspection, the record envelopes and the fences."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from typing import Final

@@ -1,7 +1,5 @@
 """The subcommands of ``cronstable state``."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Copies streams and documents into a store. Existing data is skipped, so an interrupted copy can resume."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 The mark is a key of the stamp, which only a cluster with a claim log has. The leader's next stamp lacks the key.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """The streams and documents that the ``state`` commands copy. Their records are never all in memory."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Adds the store of a single server to the store of a cluster, which may be running. No other node's record changes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from functools import partial
 from typing import Final

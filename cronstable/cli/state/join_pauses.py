@@ -1,7 +1,5 @@
 """Turns the pauses and mutes of a single server into records of its jobs, so that they cover no other job."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 
 from msgspec.structs import replace

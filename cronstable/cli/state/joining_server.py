@@ -1,7 +1,5 @@
 """Reads what the store of a single server and the store of a cluster know, and decides which jobs the server brings."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Parses a line of JSON that may be too long for the memory."""
 
-from __future__ import annotations
-
 import codecs
 import json
 import re

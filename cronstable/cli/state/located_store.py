@@ -1,7 +1,5 @@
 """Finds the store of a configuration for the ``state`` commands, also if it has no ``state`` section."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Finds the jobs that a restored backup may make run a second time, and says how to prevent that."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from cronstable.cli.state import copy_mark

@@ -4,8 +4,6 @@ Without ``LIKE_CRON``, a job differs from that of ``LIKE_CRON=0`` only where its
 digests and the stored versions that they had in release 2.10. ``LIKE_CRON=1`` writes the zone and the home into all.
 """
 
-from __future__ import annotations
-
 import os.path
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ A variable applies to the lines below it. ``CRON_TZ`` sets their time zone and `
 unescaped ``%`` ends the command. The rest is its standard input, in which each further ``%`` is a line break.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

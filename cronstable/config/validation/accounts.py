@@ -1,7 +1,5 @@
 """Checks a job's ``user`` and ``group`` against this host."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Builds the plugins' admission rules from the whole configuration, and reports their problems."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC

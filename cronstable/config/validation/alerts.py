@@ -1,7 +1,5 @@
 """Names the jobs whose failures reach nobody, if other jobs have an alert."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from typing import Final

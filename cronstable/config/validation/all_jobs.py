@@ -1,7 +1,5 @@
 """Shows the jobs of all files to the plugins' validators, and warns of the validators that miss a crontab."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ accepts any text. Jobs of equal shape are therefore all valid or all invalid. If
 text becomes part of the shape, which is correct but slower.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from array import array

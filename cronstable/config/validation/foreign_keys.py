@@ -1,7 +1,5 @@
 """Hints for the keys of cronstable 1.x, an unrelated project of the same name. They apply only to unknown keys."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable.model.finding import KeyPath

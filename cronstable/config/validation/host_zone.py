@@ -1,7 +1,5 @@
 """Says when YAML jobs do not follow the host's time zone, although their author may expect it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC

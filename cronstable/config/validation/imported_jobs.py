@@ -1,7 +1,5 @@
 """Warns of imported jobs that would not run on their own server, or that could not run on this one."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections import defaultdict

@@ -3,8 +3,6 @@
 Messages never quote a value that could be a secret, such as one whose schema is marked ``writeOnly``.
 """
 
-from __future__ import annotations
-
 import difflib
 import json
 import re

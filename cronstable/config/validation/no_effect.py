@@ -1,7 +1,5 @@
 """Names the keys that can have no effect, because of other keys or a missing section."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Reads ``notify.minNodes`` and ``notify.minDuration``, and checks that ``minNodes`` can cause a message."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from cronstable.config.fault_reporters import get_reporters, selects_event

@@ -1,7 +1,5 @@
 """Checks the parameters that a job declares, and the values that a caller gives them."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

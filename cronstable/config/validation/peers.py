@@ -1,7 +1,5 @@
 """Names the keys that cannot work, or work only in part, in a cluster of peers that has neither lease nor claim log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Warns when more jobs of one schedule would wait for pools and parents than the claim log holds."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Checks that the distributions in ``requiredPlugins`` are installed, have a fitting version and can be used."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

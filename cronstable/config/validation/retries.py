@@ -1,7 +1,5 @@
 """Warns of a retry policy that the job's next occurrence cuts short."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

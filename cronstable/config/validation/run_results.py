@@ -1,7 +1,5 @@
 """Checks the keys that say how a run's exit code and output are judged."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from cronstable.model.finding import Problem

@@ -1,7 +1,5 @@
 """Checks and parses the section of a job that has a runner instead of a command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Checks that each configured secret can be read and is not empty, without revealing it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

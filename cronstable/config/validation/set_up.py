@@ -1,7 +1,5 @@
 """Reports the keys that need another set-up: a state store, a lease, or no election."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from cronstable.config.document import YamlDocument

@@ -1,7 +1,5 @@
 """Finds text in a YAML value that a shell would expand, and that the loader leaves as it is."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterator
 from typing import Final

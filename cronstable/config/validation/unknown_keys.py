@@ -1,7 +1,5 @@
 """Explains the keys that no installed schema has."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from enum import Enum, auto

@@ -4,8 +4,6 @@ jsonschema decides what is valid, so validation always agrees with ``cronstable 
 loading a job. Once a job is valid, other jobs of the same shape (see ``conversion``) are therefore not checked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Names the variables of jobs that cannot get the value that their author expects."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Builds what makes attempts, and passes them to the launcher."""
 
-from __future__ import annotations
-
 from cronstable.daemon.components.components import Components
 from cronstable.engine.admission.controller import AdmittingLauncher
 from cronstable.engine.admission.lookups import StatusLookups

@@ -1,7 +1,5 @@
 """Builds what all stages use: the configuration, the two stores, and the records of runs."""
 
-from __future__ import annotations
-
 import anyio
 
 from cronstable.config import Config

@@ -1,7 +1,5 @@
 """Builds all components of the core."""
 
-from __future__ import annotations
-
 from cronstable.config import Config, LoadResult
 from cronstable.daemon.components import attempts, base, missed, retries, runs, services
 from cronstable.daemon.components.components import Components

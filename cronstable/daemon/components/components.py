@@ -1,7 +1,5 @@
 """Lists the components of the core."""
 
-from __future__ import annotations
-
 import logging
 
 from anyio.abc import TaskGroup

@@ -1,7 +1,5 @@
 """Builds the components of ``engine/missed``."""
 
-from __future__ import annotations
-
 from cronstable.daemon.components.components import Components
 from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.catch_up import CatchUp

@@ -1,7 +1,5 @@
 """Builds the components of ``engine/retry``."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from cronstable.daemon.components.components import Components

@@ -1,7 +1,5 @@
 """Builds what a run passes: the checks before it, its launch, and the reports after it."""
 
-from __future__ import annotations
-
 import anyio
 
 from cronstable.daemon.components.components import Components

@@ -1,7 +1,5 @@
 """Builds what the daemon runs beside the engine: the plugins' observers and services, and the reloader."""
 
-from __future__ import annotations
-
 from cronstable.config import LoadResult
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies

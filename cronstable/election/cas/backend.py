@@ -1,7 +1,5 @@
 """The election over a ``CasStore``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import anyio

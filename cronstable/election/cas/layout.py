@@ -5,8 +5,6 @@ another version is reported, and never overwritten. ``log/NUMBER`` holds one cla
 ``start-keys/f`` hold idempotency keys, which any node swaps without the lease.
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import Final, Literal
 

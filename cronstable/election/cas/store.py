@@ -1,7 +1,5 @@
 """The base class that builds a lease, a claim log and @reboot marks from ``get`` and ``swap``."""
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The cluster gate: decides from a cluster view whether this node may start a job now."""
 
-from __future__ import annotations
-
 from types import MappingProxyType
 from typing import Final, assert_never
 

@@ -5,8 +5,6 @@ the boot clock, which counts suspend, unless they are called wall times. electio
 prevent two leaders.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Final, assert_never

@@ -1,7 +1,5 @@
 """Timing, state, events and commands of the lease state machine."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, replace
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Passes the run ids that a holder returned in its release to the next term."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Fences order the terms. Within a term, the count at the end of each nonce orders the writes.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

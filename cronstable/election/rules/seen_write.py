@@ -7,8 +7,6 @@ An empty store at a new address may be a second cluster or a move. The daemon be
 group as the old file. If the cluster later returns to the old address, the group's newest file counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Remembers why the lease store fails. A full or read-only store answers reads, so a read proves no recovery."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from cronstable.election.rules.lease_state import Acquire, Answered, Event, LeaseState, Renew, RequestFailed

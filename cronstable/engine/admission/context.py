@@ -1,7 +1,5 @@
 """What admission needs of its daemon. The simulator supplies the same."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Passes attempts through the admission rules, and keeps the admission queue in step with runs and the claim log."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Connects the admission queue to the claim log: its waiting occurrences, its open claims and its results."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial

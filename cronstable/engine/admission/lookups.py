@@ -1,7 +1,5 @@
 """Looks up the final status of each occurrence that an admission rule asks for."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 An attempt starts only after its document is deleted. Of several daemons that know it, only one can do that.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Passes abandoned claims to the resolver of open runs, without delaying new claims."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """This process's part in the claim log: its session, and the attempts that wait for a claim."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum, auto

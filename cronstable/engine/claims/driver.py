@@ -1,7 +1,5 @@
 """Runs a ``ClaimWriter`` on the claim log of the current election, and replaces it when the election restarts."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping

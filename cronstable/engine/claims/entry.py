@@ -1,7 +1,5 @@
 """Stores the handover note and the node status together, because the lease store has one entry for each process."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from typing import Final

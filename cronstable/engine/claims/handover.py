@@ -3,8 +3,6 @@
 ``claims.rules.handover`` decides what a note contains and which jobs it blocks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, Protocol
 

@@ -1,7 +1,5 @@
 """Passes won claims to the launcher. ``claims.rules.pending`` decides which of them may start."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 

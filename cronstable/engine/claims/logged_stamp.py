@@ -1,7 +1,5 @@
 """Finds the state store's stamp in the claim log, also on a node that does not lead."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

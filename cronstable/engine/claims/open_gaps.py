@@ -1,7 +1,5 @@
 """The occurrences that the sweep leaves to ``onMissed``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 from msgspec.structs import replace

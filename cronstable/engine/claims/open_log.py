@@ -1,7 +1,5 @@
 """What the other stages of a leader may ask of the claim log. ``ClaimLogClient`` hands out these views."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Keeps outbox entries where another daemon finds them: in the claim log if they fit, or else in the run list."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Passes what happens in the claim log to the run recorder, the metrics and the daemon's log."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from types import MappingProxyType

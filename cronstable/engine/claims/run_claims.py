@@ -1,7 +1,5 @@
 """The claims of the runs on this node."""
 
-from __future__ import annotations
-
 import math
 
 from cronstable.engine.claims.client import ClaimLogClient

@@ -1,7 +1,5 @@
 """Stores the rows of skips that an earlier leader put into the claim log, and not into the history."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from typing import Final

@@ -1,7 +1,5 @@
 """The names of ``claims.rules`` that other packages may use. An import contract keeps all others private."""
 
-from __future__ import annotations
-
 from cronstable.engine.claims.rules.gaps import Gap, GapKind
 from cronstable.engine.claims.rules.handover import NOTE_POLL_INTERVAL
 from cronstable.engine.claims.rules.metadata import Loss

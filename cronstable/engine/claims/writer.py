@@ -4,8 +4,6 @@
 without an event loop, so it waits only through the objects that it is given.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Protocol, assert_never
 

@@ -1,7 +1,5 @@
 """Decides whether an attempt may start on this node. ``CHECKS`` says which checks apply to which cause."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

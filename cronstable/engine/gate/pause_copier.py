@@ -4,8 +4,6 @@ That store is the state store, or else the claim log. The copy ends when the sto
 A change that the state store has not taken yet reaches it through the reserve.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from typing import Final

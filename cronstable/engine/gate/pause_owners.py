@@ -3,8 +3,6 @@
 A change keeps the names with which it was given. It gets its jobs when it is read, as a row of the history does.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase

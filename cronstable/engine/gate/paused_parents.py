@@ -1,7 +1,5 @@
 """Names the pause that has caused the skip of a child."""
 
-from __future__ import annotations
-
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.model.clock import EpochSeconds

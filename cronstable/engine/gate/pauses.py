@@ -3,8 +3,6 @@
 A daemon has a second tracker for the mutes, with a set and streams of its own. In it, each "pause" is a mute.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence

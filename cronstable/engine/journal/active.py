@@ -1,7 +1,5 @@
 """The table of this daemon's active runs."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Splits a job's output into lines, and keeps a bounded number of them for the run's record."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Postpones the bookkeeping of finished runs during a burst of starts, so that it does not make other jobs late."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Publishes decisions and runs as the events of ``Host.events``."""
 
-from __future__ import annotations
-
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.model.decision import DecisionRecord
 from cronstable.model.events import Decided, RunFinished, RunStarted

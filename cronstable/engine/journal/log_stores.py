@@ -1,7 +1,5 @@
 """Passes the output of runs to the configured log store, and keeps that plugin's failures away from the runs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress

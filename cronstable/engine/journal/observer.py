@@ -1,7 +1,5 @@
 """Notifies components of the events of runs. Steps whose order matters are calls instead; see ``engine/ending.py``."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Concatenate

@@ -1,7 +1,5 @@
 """Buffers the recent output of runs for the live log."""
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Keeps each job's recent history, last run and daily counts in memory."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The request to execute a run, and the request to end it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Keeps the time at which a cluster's history begins. No elected job was due before its first leader."""
 
-from __future__ import annotations
-
 import logging
 import math
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Starts the backlog: the missed occurrences that are to run late. The claim log or the job's checkpoint stores it."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import deque

@@ -1,7 +1,5 @@
 """Stores each ``onMissed`` job's checkpoint: its last decided occurrence and, if it needs no claim, its backlog."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple

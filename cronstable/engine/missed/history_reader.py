@@ -1,7 +1,5 @@
 """Finds the occurrences of a job that have a run or a row, from its history, the run lists and this daemon's memory."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Stores job-set snapshots, from which the next daemon learns which jobs were in force during its downtime."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final

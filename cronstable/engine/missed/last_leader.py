@@ -4,8 +4,6 @@ If it did, every run that it started has a row or is in a run list. A cluster th
 therefore knows what did not run, although its claim log is new.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final

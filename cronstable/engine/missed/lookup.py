@@ -1,7 +1,5 @@
 """Answers the admission rules' questions about an occurrence: whether it may still start, and which rows it has."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from attrs import define

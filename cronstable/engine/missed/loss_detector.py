@@ -4,8 +4,6 @@ The leader only logs a loss here, and ``loss_recorder.py`` then acts on the log.
 fails and the next term compares again. One restore thus gives one message.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from typing import Final

@@ -1,7 +1,5 @@
 """Gives the occurrences of a logged loss their rows, and then tells the observers."""
 
-from __future__ import annotations
-
 from attrs import define
 
 from cronstable.engine.claims.client import ClaimLogClient

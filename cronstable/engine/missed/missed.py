@@ -3,8 +3,6 @@
 ``downtime/`` and ``log_gaps/`` find the gaps. ``catch_up.py`` starts the late runs that are picked here.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Sequence

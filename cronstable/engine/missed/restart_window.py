@@ -1,7 +1,5 @@
 """Starts the occurrences that fell due during an orderly restart or a freeze, within ``state.catchUpWindow``."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from itertools import chain

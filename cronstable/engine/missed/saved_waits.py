@@ -1,7 +1,5 @@
 """Passes the waiting attempts that no claim log holds from one daemon to the next, through the state store."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Takes over the checkpoints of the claimed jobs, for as long as this node leads."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """At a stop, reports the finished runs that the next daemon may repeat, because the state store lacks their starts."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection
 from dataclasses import replace

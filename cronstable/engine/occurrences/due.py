@@ -1,7 +1,5 @@
 """A priority queue of each job's next occurrence."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Collection, Mapping, Sequence
 from itertools import zip_longest

@@ -1,7 +1,5 @@
 """The ids and environment variables that let a job detect duplicate or outdated runs. See docs/guarantees.md."""
 
-from __future__ import annotations
-
 import hashlib
 from datetime import UTC, datetime
 from functools import lru_cache

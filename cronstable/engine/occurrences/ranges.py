@@ -1,7 +1,5 @@
 """Ranges of a job's occurrences, and what the history says about them."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence

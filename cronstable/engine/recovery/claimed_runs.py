@@ -1,7 +1,5 @@
 """Moves claimed durable runs to the current leader: a new leader adopts them, and a former one stops following them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from attrs import define

@@ -1,7 +1,5 @@
 """Follows, adopts and hands over durable runs, which execute in an external engine and outlive their daemon."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable

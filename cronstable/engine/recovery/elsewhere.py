@@ -1,7 +1,5 @@
 """Finds the run that a job's former owner still has, where no claim log shows it."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Resolves the open runs of daemons that are gone."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Sequence
 

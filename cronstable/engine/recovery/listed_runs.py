@@ -1,7 +1,5 @@
 """Takes over the durable runs that have no claim, from the run lists in the state store."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

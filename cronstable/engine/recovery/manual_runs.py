@@ -1,7 +1,5 @@
 """Passes on durable runs that were started by hand, in a cluster with a claim log and without a shared state store."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Imports the open runs of the streams ``inflight/<job>``, which versions 2.0 and 2.1 wrote, into run lists."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 

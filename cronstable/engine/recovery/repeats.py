@@ -1,7 +1,5 @@
 """Starts the repeats of interrupted runs that have no claim. The claim log decides on those of the others."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the run lists of dead daemons, and has their runs recovered."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Adopts the local processes that have outlived an earlier daemon of this node."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads the error of an earlier run for a reminder. A stored alert and the history have no output."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final

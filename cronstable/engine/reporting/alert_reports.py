@@ -1,7 +1,5 @@
 """Builds the message of an alert: chooses the run that it shows, and adds the repairs that it advises."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

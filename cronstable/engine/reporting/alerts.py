@@ -3,8 +3,6 @@
 This file says how each result changes a job's incident. ``incident_keeper.py`` stores the change and sends the message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Divides the receivers of one section. Pagers get each alert at once, and the others get groups."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from cronstable.plugin.contract.notifier import ClosesIncidents, HasPagers, Notifier

@@ -1,7 +1,5 @@
 """Announces changes of leadership, a lost quorum, a cluster that nobody leads, and the end of the last two."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from dataclasses import replace

@@ -7,8 +7,6 @@ the receiver did not take moves to the target's backlog, where it delays no othe
 message that met a limit of this machine. ``rules/resending.py`` times its next try.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping

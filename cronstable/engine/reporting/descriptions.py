@@ -1,7 +1,5 @@
 """Names messages and their pages in the dashboard."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from cronstable.messages.group_text import list_jobs

@@ -4,8 +4,6 @@ A reporter's settings can hold secrets and commands, so they never go into the s
 each ``report`` block that it has used. The block itself comes from this daemon's memory, or from another job.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import json

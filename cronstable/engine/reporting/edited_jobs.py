@@ -3,8 +3,6 @@
 Turning the job's ``alert`` off ends it too. ``moved_pages.py`` follows the other edits of reporters.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable, Callable
 from typing import Final

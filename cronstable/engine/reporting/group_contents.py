@@ -1,7 +1,5 @@
 """Orders the alerts of a group, and writes the one command that repairs its jobs."""
 
-from __future__ import annotations
-
 import glob
 import shlex
 from collections.abc import Collection, Sequence

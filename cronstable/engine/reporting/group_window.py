@@ -1,7 +1,5 @@
 """Decides which alerts for one destination wait, until when, and which of them a newer one replaces."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Final

@@ -3,8 +3,6 @@
 Nothing here is stored. A waiting alert stays undelivered in its incident, where ``lost_groups.py`` finds it.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence

@@ -3,8 +3,6 @@
 That takes an orderly stop. The reserve has the rows of the failures, from which ``untold.py`` builds the reports.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from attrs import define

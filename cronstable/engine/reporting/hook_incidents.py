@@ -3,8 +3,6 @@
 These facts have an incident beside that of the job's ``alert``, because they begin and end at other times.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 

@@ -4,8 +4,6 @@ A node stores a message before it sends it, so that no other node sends it too. 
 message which was lost with its node or refused by its receiver is sent again.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Names the incidents, applies their changes in order, and moves an incident to the present name of its job."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Keeps the incidents of failing jobs in the state store, with a copy in memory for outages."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

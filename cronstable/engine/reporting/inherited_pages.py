@@ -1,7 +1,5 @@
 """Closes the paging incidents whose failure and success have happened on different daemons."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final

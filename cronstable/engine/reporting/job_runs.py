@@ -1,7 +1,5 @@
 """Gives the alerts and the ``sla`` checks the runs that ``status`` and the dashboard show."""
 
-from __future__ import annotations
-
 from cronstable.engine.reporting.incident_queue import find_only_node
 from cronstable.engine.scope import is_every_node
 from cronstable.model.cluster_runs import JobRuns

@@ -1,7 +1,5 @@
 """Finds the alerts that were waiting for their group when their daemon was lost."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from attrs import define

@@ -1,7 +1,5 @@
 """Counts runs, decisions and claims as plain numbers. The web service exports them to Prometheus."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Mapping

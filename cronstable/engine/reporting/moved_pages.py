@@ -1,7 +1,5 @@
 """Closes an open page in the pager that an edit has taken from a job, and opens it in the job's new pager."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from attrs import define

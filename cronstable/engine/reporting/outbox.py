@@ -3,8 +3,6 @@
 If that takes long, it saves them as entries, which another daemon can inherit.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Collection, Iterable, Mapping

@@ -3,8 +3,6 @@
 ``result_reporter.py`` resends the reports of a lost daemon, and ``incident_keeper.py`` resends alerts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial

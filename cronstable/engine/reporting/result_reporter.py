@@ -1,7 +1,5 @@
 """Turns the outcomes of runs into reports, and resends the failure reports that another daemon left undelivered."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Finds and parses the sections that configure reporters."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import TypeGuard

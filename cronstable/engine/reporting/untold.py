@@ -5,8 +5,6 @@ rows. Without a shared store, a missing incident proves nothing, because another
 only if this daemon has seen the mute end or the edit, or if the failure is in its own store.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from enum import Enum, auto

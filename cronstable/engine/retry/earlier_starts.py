@@ -3,8 +3,6 @@
 An attempt can start while the store is away, and the claim log forgets the claim after two catch-up windows.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Tells the user of a retry that will not be made."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from types import MappingProxyType

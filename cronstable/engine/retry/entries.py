@@ -1,7 +1,5 @@
 """Keeps retries in the claim log, as outbox entries that the next leader inherits."""
 
-from __future__ import annotations
-
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.outbox_store import OutboxStore

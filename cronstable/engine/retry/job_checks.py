@@ -1,7 +1,5 @@
 """Tells the retries whether a job is still this node's to run, and whether an edit ends its retry."""
 
-from __future__ import annotations
-
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig

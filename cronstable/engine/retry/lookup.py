@@ -1,7 +1,5 @@
 """Finds out whether a failed occurrence will be retried, on this node or on another."""
 
-from __future__ import annotations
-
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.retry.record_log import RetryLog

@@ -1,7 +1,5 @@
 """Turns the events of runs and of the daemon into changes of the retry sequences."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Reads and appends the retry records of each job in the state store."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Generator, Sequence
 from functools import partial

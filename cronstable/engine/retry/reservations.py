@@ -1,7 +1,5 @@
 """Lets due retries wait in the admission queue. A retry stays saved meanwhile, so another node can take it over."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial

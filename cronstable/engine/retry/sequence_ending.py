@@ -1,7 +1,5 @@
 """Ends a retry sequence for any reason other than the result of one of its own runs."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Holds the retry sequences of this daemon, and carries out the steps of ``rules/sequence.py``."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Cancels a stored retry that no node in contact holds, and finds those that a cancellation has left open."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from typing import Final
 

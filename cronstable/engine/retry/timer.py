@@ -1,7 +1,5 @@
 """Starts each waiting attempt when it is due."""
 
-from __future__ import annotations
-
 import math
 from functools import partial
 from typing import Final, assert_never

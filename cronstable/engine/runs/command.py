@@ -1,7 +1,5 @@
 """The built-in ``command`` runner, which executes a job in a local process group."""
 
-from __future__ import annotations
-
 import logging
 import math
 import signal

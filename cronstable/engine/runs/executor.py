@@ -1,7 +1,5 @@
 """Passes each run to its job's runner."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Protects the host from a plugin's runner: limits its calls, repeats them in an outage and hides its error texts."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Bounds the starts through the exec helper. Each takes a process, a few megabytes and four descriptors."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Iterator

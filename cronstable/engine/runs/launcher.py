@@ -1,7 +1,5 @@
 """Takes a run from its admission to the record of how it ended."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace

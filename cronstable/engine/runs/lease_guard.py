@@ -1,7 +1,5 @@
 """Ends runs that must not outlive the lease under which they were started (``onLeaseLost``)."""
 
-from __future__ import annotations
-
 import logging
 
 import anyio

@@ -1,7 +1,5 @@
 """Formats the lines of a stream that a job does not capture, for a log that takes no plain text."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from attrs import define

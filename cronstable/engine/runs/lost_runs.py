@@ -3,8 +3,6 @@
 A late result corrects the row. It is not reported or retried.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial

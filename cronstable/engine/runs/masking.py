@@ -1,7 +1,5 @@
 """Finds the secrets of a run, so that its output and the words of its runner and reporters are masked at once."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property, partial

@@ -1,7 +1,5 @@
 """Passes the output of runs to the daemon's stdout, the live log and the log store."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Resolves a job's user, environment, working directory and arguments before the spawn."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Mapping

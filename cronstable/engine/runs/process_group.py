@@ -1,7 +1,5 @@
 """Waits for a local command, and ends all its processes with SIGTERM and SIGKILL."""
 
-from __future__ import annotations
-
 import logging
 import signal
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Executes one run in an external engine, such as Kubernetes: starts or finds it, follows it and builds its record."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Creates runners. A plugin's module is imported and its lifespan is entered on first use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from functools import partial

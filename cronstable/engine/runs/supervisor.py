@@ -1,7 +1,5 @@
 """Follows a started run through its ``Runner``, captures its output, and ends it on a timeout or a cancellation."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The node's copy also lists this boot's runs. It counts even if the store answers, which lacks the runs of an outage.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

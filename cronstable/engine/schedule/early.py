@@ -1,7 +1,5 @@
 """Keeps an occurrence that a fast clock has started early from starting again when its time really comes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

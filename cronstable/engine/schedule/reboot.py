@@ -1,7 +1,5 @@
 """Runs @reboot jobs, and defers those that need an owner in the cluster."""
 
-from __future__ import annotations
-
 import logging
 from types import MappingProxyType
 from typing import assert_never

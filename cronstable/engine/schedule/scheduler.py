@@ -1,7 +1,5 @@
 """The timer: makes an attempt for each occurrence when it is due."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Loads a job's runner shortly before the job is due, so that a slow import does not make the run late."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final

@@ -4,8 +4,6 @@ It keeps a slow, hung, full or missing store from delaying the schedule. Writes 
 After a failure, the client reopens the store with backoff. Calls fail at once until that succeeds.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence

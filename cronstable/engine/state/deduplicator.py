@@ -1,7 +1,5 @@
 """Picks one daemon for an action that must happen once per cluster, such as reporting an interrupted run."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

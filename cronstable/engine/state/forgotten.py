@@ -4,8 +4,6 @@ Only a leader reads the claim log, which has that time too. A node that starts a
 see the rollback itself. So the nodes that have seen it keep its time in a document.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Deletes the stored records of removed jobs and former nodes after their grace period."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence

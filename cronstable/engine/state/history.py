@@ -1,7 +1,5 @@
 """Stores the history of runs and skips, and reads it back after a start."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ Each rerun reads the history back to its night several times. Without this cache
 and parse each of their N rows N times.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Stores the versions of the jobs, and knows the jobs that an edit has renamed or removed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace as replace_fields

@@ -1,7 +1,5 @@
 """Stores which command each name of a crontab job has stood for, so that a restart notices an edit."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import to_builtins

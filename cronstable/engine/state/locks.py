@@ -3,8 +3,6 @@
 The leader's lease has its own state machine in ``election.rules.lease``.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet

@@ -1,7 +1,5 @@
 """Keeps a few facts of the store in a file beside the node's file, for a daemon that starts while the store is down."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable

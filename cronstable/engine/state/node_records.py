@@ -1,7 +1,5 @@
 """Stores each node's metric counters and its manifest, the list of its jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final, Protocol

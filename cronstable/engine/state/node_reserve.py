@@ -1,7 +1,5 @@
 """The reserve of a store that has none of its own. It is a part of the node's copy."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

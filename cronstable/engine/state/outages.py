@@ -3,8 +3,6 @@
 With a shared store, the run waits briefly for an answer. Without one, it is missed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

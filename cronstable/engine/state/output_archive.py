@@ -1,7 +1,5 @@
 """Implements ``archiveOutput``: stores the output of runs in ``logs/<job>``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Final

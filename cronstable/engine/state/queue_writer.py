@@ -1,7 +1,5 @@
 """Moves queued writes into the state store, and trims the streams that have grown."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Counts and times the calls to the state store, and limits them to ``maxOpsPerSecond``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 

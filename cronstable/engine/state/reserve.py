@@ -4,8 +4,6 @@ The next daemon appends them before it reads anything. So a full disk and a rest
 restart lose no row and no pause. A store without a reserve of its own uses that of the node.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence

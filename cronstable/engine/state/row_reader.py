@@ -1,7 +1,5 @@
 """Reads a job's stored history rows, under all the names that the job has had."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final

@@ -1,7 +1,5 @@
 """Run lists: each daemon keeps one document with its active runs, and rewrites it regularly as a heartbeat."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from itertools import islice

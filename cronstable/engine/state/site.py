@@ -1,7 +1,5 @@
 """Names this site: a cluster or a single daemon. A runner uses the name to keep the runs of two sites apart."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import anyio

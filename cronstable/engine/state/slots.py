@@ -3,8 +3,6 @@
 A slot is acquired before a run is spawned, renewed while runs are active, and released after the last one.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ After work, the leader raises a count in the state store, and then logs it. So t
 logged one, unless the state store has lost writes. No node needs a file for that.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct, field, to_builtins

@@ -1,7 +1,5 @@
 """The bounded queue of writes to the state store. Writes are ordered per stream and concurrent across streams."""
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Judges the skip of a child by the ancestors that it needs. The skip does not say which of them caused it."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The past of a job, with its former versions and its parents."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Judges the occurrences of one version of a job by its own rows, without a look at its parents."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What the rules of this package read of a ``JobHistory``. That class calls them, so they cannot import it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Finds the rows of a job by their scheduled times."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The result of an account: consecutive occurrences with one standing and cause."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Protocols for showing the runs of all nodes, and for carrying them between nodes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field

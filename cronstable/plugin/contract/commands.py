@@ -1,7 +1,5 @@
 """Commands that a plugin can give the daemon, and their outcomes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

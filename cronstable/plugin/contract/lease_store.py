@@ -1,7 +1,5 @@
 """Protocols of a lease store and its claim log."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol, runtime_checkable
 

@@ -1,7 +1,5 @@
 """The protocol of a log store, which keeps the whole output of runs."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable

@@ -1,7 +1,5 @@
 """The notifier protocol and the messages that it delivers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, Literal, Protocol, runtime_checkable

@@ -1,7 +1,5 @@
 """The observer of runs, and the context that its factory receives."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from typing import Protocol
 

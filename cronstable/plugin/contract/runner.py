@@ -1,7 +1,5 @@
 """The protocol through which a job runs in another system, which is called its engine."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Literal, Protocol, runtime_checkable

@@ -1,7 +1,5 @@
 """The contract of a durable state store: streams of immutable records, documents with compare-and-swap, leases."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Protocols through which plugins use randomness, threads, files, HTTP and processes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reads expiry times from X.509 certificates."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator
 from datetime import UTC, datetime

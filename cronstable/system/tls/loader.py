@@ -1,7 +1,5 @@
 """Loads private keys, builds the TLS context of a client, and rebuilds it when its files change."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final, NoReturn

@@ -1,7 +1,5 @@
 """The parsed ``tls`` section of a plugin that connects to a server."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from cronstable.model.finding import Problem

@@ -3,8 +3,6 @@
 OpenSSL's own rule differs: there, ``SSL_CERT_FILE`` replaces the system's file, and ``SSL_CERT_DIR`` its folder.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

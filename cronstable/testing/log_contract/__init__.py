@@ -3,8 +3,6 @@
 Start here: the suite is in this module. ``log_contract.memory`` has the reference store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, aclosing
 from typing import Final, Protocol

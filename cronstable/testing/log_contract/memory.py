@@ -1,7 +1,5 @@
 """The reference log store in memory, and stores with planted bugs that ``LogStoreContract`` must catch."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace

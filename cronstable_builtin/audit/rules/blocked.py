@@ -1,7 +1,5 @@
 """Finds the occurrence of a child that a parent has blocked, and that no later success has made up for."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cronstable.model.account import JobHistory, Series, Standing

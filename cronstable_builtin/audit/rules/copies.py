@@ -1,7 +1,5 @@
 """Chooses the rows of undone work that every node keeps, in case the node that has stored them leaves."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The rows of a dismissal and of a confirmation, and the words for their refusals."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The messages in which a node asks a peer for the rows or the versions in its store."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

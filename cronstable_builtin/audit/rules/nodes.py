@@ -1,7 +1,5 @@
 """Divides the past of a job that each node runs for itself among those nodes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Selects stored rows by their outcome before they are parsed, because parsing takes most of a read's time."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from cronstable.model.job import Json

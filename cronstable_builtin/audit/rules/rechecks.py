@@ -4,8 +4,6 @@ No event announces that a due time has got no row. So the plan follows the rows 
 one. It has no timer, and a job whose rows all arrive is never read.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the rows that the history needs after its store went back in time."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cronstable.model.account import JobHistory, Series, Standing, judge_row

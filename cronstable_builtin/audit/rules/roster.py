@@ -1,7 +1,5 @@
 """Decides up to which time the rows of a cluster with a store on each node may have left with a member."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec import Struct

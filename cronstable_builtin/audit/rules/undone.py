@@ -3,8 +3,6 @@
 ``JobHistory`` judges the occurrences.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Finds the occurrences that fell due while a whole cluster was down. See leaseless/README.md."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Finds the output of runs that ``archiveOutput`` has put into the state store."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds where the logs of one job are. It lists each store once, however many runs a search opens."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Presents each copy of a run's output as a ``RunLog``, and finds the best one that this node reaches by itself."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The messages in which nodes ask each other for output and for their stored logs."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from cronstable.plugin.contract.log_store import StoredLog

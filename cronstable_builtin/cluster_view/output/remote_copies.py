@@ -1,7 +1,5 @@
 """Asks another node for its copy of a run's output, and for the list of its stored logs."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import replace
 from functools import partial

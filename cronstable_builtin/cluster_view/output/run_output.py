@@ -1,7 +1,5 @@
 """Finds the most complete copy of a run's output: in the log store, on the node that ran it, or in the archive."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Passes each request of another node to the feature that answers it."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Awaitable, Callable
 from functools import reduce

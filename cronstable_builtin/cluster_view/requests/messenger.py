@@ -1,7 +1,5 @@
 """Sends a request to another node, over the peer exchange or through the store."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec import Struct

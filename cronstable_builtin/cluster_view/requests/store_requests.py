@@ -4,8 +4,6 @@ All requests go into one stream, so one read finds them. Each answer is a docume
 reuses the names of these documents, because a store may keep something for every name that it has seen.
 """
 
-from __future__ import annotations
-
 import math
 from itertools import count
 from typing import Final

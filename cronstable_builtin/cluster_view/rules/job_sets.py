@@ -1,7 +1,5 @@
 """Names jobs in which two nodes differ, from a summary of a few KiB for any number of jobs."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Container, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Merges the runs of several nodes. The result does not depend on the order of arrival or on duplicates."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The messages in which nodes share their runs. The store and the peer exchange carry the same ``Update``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any, Final

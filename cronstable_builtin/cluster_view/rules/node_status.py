@@ -1,7 +1,5 @@
 """The status that a node publishes after a change, during a request, or while it disagrees with another node."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Decides whether a node has left the configured peers of a gossip cluster."""
 
-from __future__ import annotations
-
 from cronstable.model.cluster_view import ClusterView
 
 

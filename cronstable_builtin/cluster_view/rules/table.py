@@ -1,7 +1,5 @@
 """The table of recent and active runs by job and node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import takewhile

@@ -3,8 +3,6 @@
 An attempt is sent when its wait begins and when it ends. The reason that a queue shares is sent with the pool.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from itertools import takewhile
 from typing import Final

@@ -1,7 +1,5 @@
 """Chooses how updates reach the other nodes: through the state store, or over the peer exchange."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from attrs import define

@@ -1,7 +1,5 @@
 """Decides when a node looks for requests in the store. An idle node does not."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Shares runs over the peer exchange. A node announces a change, and its peers then fetch the update."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial

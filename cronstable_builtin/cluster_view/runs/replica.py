@@ -1,7 +1,5 @@
 """This node's copy of the cluster's runs and members. It builds and applies updates."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Describes this daemon for its updates to the other nodes."""
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Final
 from urllib.parse import urlsplit

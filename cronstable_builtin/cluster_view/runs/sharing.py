@@ -1,7 +1,5 @@
 """Shares runs with the other nodes, through the state store or the peer exchange."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 The updates list the active runs, and go on until the last of them has ended.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Shares runs through one stream of the state store, so that one read covers all jobs and nodes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from itertools import islice

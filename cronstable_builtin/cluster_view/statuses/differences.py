@@ -1,7 +1,5 @@
 """Finds the nodes whose jobs differ from this node's, and warns if that lasts longer than a rollout."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from contextlib import suppress

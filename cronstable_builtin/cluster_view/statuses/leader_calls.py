@@ -3,8 +3,6 @@
 Without a claim log, the node that owns the request's job takes the leader's place.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final, Protocol, cast

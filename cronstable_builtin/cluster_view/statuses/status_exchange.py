@@ -1,7 +1,5 @@
 """Reads the statuses of the other nodes, and publishes this node's. See ``rules/node_status.py``."""
 
-from __future__ import annotations
-
 import heapq
 import logging
 import math

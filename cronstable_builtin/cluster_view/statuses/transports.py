@@ -1,7 +1,5 @@
 """The three transports of node statuses: the election's store, the peer exchange and the state store."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final, Protocol

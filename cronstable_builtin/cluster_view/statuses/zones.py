@@ -3,8 +3,6 @@
 Such nodes have the same job-set ID, although a new leader would start the job at another time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Records this node's commands and reloads in the state store, and reads the records that it can reach there."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """Reads the actions of the whole cluster: from a shared state store, or else from each node."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides how actions are stored, which of them a reader gets, and what a reload has changed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from fnmatch import fnmatchcase

@@ -3,8 +3,6 @@
 Parameters and idempotency keys are left out, because they may be secret.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final, assert_never

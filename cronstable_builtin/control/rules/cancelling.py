@@ -1,7 +1,5 @@
 """The messages of a cancellation, and the outcome that the nodes' answers give."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Keys are hashed into a fixed number of shards. Each write drops a shard's expired keys, so nothing needs collecting.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Decides whether a resume of all jobs belongs to an earlier pause of all jobs, and so keeps the jobs' own pauses."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What the nodes saw when a job's open occurrences came due. It decides how a miss is recorded."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What a node remembers of the daemons that are gone: when they stopped, or which work they left behind."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

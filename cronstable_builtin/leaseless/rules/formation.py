@@ -1,7 +1,5 @@
 """Tells the first election of a healthy cluster from one in which a node fails."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides from the answers of the nodes which work is lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

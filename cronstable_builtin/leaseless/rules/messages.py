@@ -1,7 +1,5 @@
 """The messages in which the nodes ask each other what became of some work."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The messages by which peers find out whether an occurrence has been started."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Words the message about nodes with different jobs."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace

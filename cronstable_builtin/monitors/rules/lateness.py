@@ -1,7 +1,5 @@
 """Evaluates a job's ``sla`` limits. A breach is reported once, and again only after the check has recovered."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 

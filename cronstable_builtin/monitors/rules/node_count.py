@@ -1,7 +1,5 @@
 """Decides when too few nodes are more than a reboot or a rolling restart. Words the message."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from datetime import UTC, datetime

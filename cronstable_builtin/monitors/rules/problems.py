@@ -1,7 +1,5 @@
 """The result of a look for a problem. Decides when a fault is more than a deployment, and when it is over."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides which silent nodes are news, and what a node learns about them from the others."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Works out from a job's history, versions and pauses since when its ``sla`` limits count."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Decides which jobs do not run because the nodes differ, and words the message about them."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence

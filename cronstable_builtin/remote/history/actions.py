@@ -1,7 +1,5 @@
 """``cronstable actions``, which says who has done what, when and why."""
 
-from __future__ import annotations
-
 from datetime import UTC
 from typing import Final
 

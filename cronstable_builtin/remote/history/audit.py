@@ -1,7 +1,5 @@
 """``cronstable audit``, which says whether the work of a period is done."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, cast

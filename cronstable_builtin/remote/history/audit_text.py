@@ -1,7 +1,5 @@
 """Writes the answers of GET /audit and GET /audit/to-repair as text."""
 
-from __future__ import annotations
-
 import shlex
 import textwrap
 from collections import Counter

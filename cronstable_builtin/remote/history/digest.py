@@ -1,7 +1,5 @@
 """Writes the answer of GET /audit/to-repair as one message for a chat."""
 
-from __future__ import annotations
-
 import shlex
 import textwrap
 from collections import Counter

@@ -1,7 +1,5 @@
 """Parses the options that select a period, and asks a node for its audit or its runs."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Sequence

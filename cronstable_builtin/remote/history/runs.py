@@ -1,7 +1,5 @@
 """``cronstable runs``, which lists the runs and skips of one job or of many."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 A frequent job's next run comes within minutes, and makes up for a gap.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Sequence
 

@@ -1,7 +1,5 @@
 """``cronstable backfill``, which runs the occurrences of a range that have not succeeded."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

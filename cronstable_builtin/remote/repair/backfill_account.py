@@ -1,7 +1,5 @@
 """Fetches the audit's judgement of each occurrence that a backfill may run."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from http import HTTPStatus
 from typing import Final

@@ -1,7 +1,5 @@
 """Starts the runs of a backfill through the API, and follows them to their ends."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """Finds out from the audit what a backfill has to do for a job, and for the jobs that come after it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from graphlib import CycleError, TopologicalSorter

@@ -1,7 +1,5 @@
 """Keeps what a backfill has seen of the runs that it starts or waits for. See repairs/README.md."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

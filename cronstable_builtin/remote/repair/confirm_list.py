@@ -1,7 +1,5 @@
 """``cronstable dismiss --succeeded`` for several jobs or times, which carries out the node's plan step by step."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import tzinfo
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """``cronstable dismiss``, which gives up occurrences that are not done, or confirms that they have succeeded."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, tzinfo

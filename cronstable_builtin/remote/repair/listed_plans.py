@@ -1,7 +1,5 @@
 """Fetches and formats a node's plan for what is to repair. ``rerun`` and ``dismiss`` each carry one out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import tzinfo
 from typing import Final

@@ -1,7 +1,5 @@
 """``cronstable rerun``, which repeats occurrences together with their descendants."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from datetime import UTC, tzinfo

@@ -1,7 +1,5 @@
 """``cronstable rerun --to-repair``, which carries out the node's plan step by step."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import tzinfo
 from itertools import chain, islice

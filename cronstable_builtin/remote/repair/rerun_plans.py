@@ -1,7 +1,5 @@
 """Reads, prints and follows the answer to a rerun."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, tzinfo
 from typing import Final, Literal

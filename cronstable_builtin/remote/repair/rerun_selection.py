@@ -1,7 +1,5 @@
 """Turns the names and patterns of ``cronstable rerun`` into the occurrences of one request."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final

@@ -1,7 +1,5 @@
 """Sends the requests of POST /rerun/step, or their equivalent to a node before 2.8."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final, cast
 

@@ -1,7 +1,5 @@
 """Finds the date that an occurrence had, in its rows or in the versions of its job."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cronstable.cron.expression import Schedule

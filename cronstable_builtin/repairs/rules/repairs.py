@@ -1,7 +1,5 @@
 """What a manual start asks about its occurrence, and the words for what it finds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

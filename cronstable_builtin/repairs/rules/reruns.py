@@ -1,7 +1,5 @@
 """Which occurrences a rerun covers, and which rows it trusts."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter

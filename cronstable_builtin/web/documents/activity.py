@@ -1,7 +1,5 @@
 """GET /activity: the latest runs of every job and its outcome counts for the last 24 hours."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

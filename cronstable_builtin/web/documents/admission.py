@@ -1,7 +1,5 @@
 """The parts of the API's documents about admission rules: parents, pools, and what waits on all nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from cronstable.api import ClusterPolicy, HostSnapshot, Member, PendingRetry, PoolUse, RuleScope, WaitingAttempt

@@ -1,7 +1,5 @@
 """Caches the bodies of GET /jobs and GET /status, which are large and often polled."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from operator import attrgetter

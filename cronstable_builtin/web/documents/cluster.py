@@ -1,7 +1,5 @@
 """Builds the bodies of GET /cluster and GET /fleet."""
 
-from __future__ import annotations
-
 from typing import cast
 
 from cronstable.api import (

@@ -1,7 +1,5 @@
 """The parts of the API's documents that cover the runs and members of the whole cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

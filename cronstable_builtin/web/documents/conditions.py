@@ -1,7 +1,5 @@
 """The conditions that keep a node from working normally or soon will, for GET /cluster and GET /summary."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from cronstable.api import HostSnapshot, Job, JobDifference, UndeliveredReport

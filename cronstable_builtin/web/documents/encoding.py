@@ -1,7 +1,5 @@
 """Encodes the API's JSON documents, and formats their times and figures."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime

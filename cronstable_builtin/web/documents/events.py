@@ -1,7 +1,5 @@
 """Builds the JSON of the events in GET /events."""
 
-from __future__ import annotations
-
 from cronstable.api import (
     Decided,
     Event,

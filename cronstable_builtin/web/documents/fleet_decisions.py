@@ -1,7 +1,5 @@
 """Collects the decisions of all nodes about one job, on demand and for display only."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, cast
 

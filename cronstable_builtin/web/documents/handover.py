@@ -1,7 +1,5 @@
 """GET /handover: the occurrences that any node started late or skipped around a change of leader."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Describes the health of jobs and of this node."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

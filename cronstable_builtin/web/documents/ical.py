@@ -1,7 +1,5 @@
 """Encodes upcoming runs as an iCalendar file (RFC 5545)."""
 
-from __future__ import annotations
-
 import hashlib
 import heapq
 import re

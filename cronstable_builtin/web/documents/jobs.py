@@ -1,7 +1,5 @@
 """Builds the JSON of a job from a host snapshot."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

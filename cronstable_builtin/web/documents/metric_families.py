@@ -1,7 +1,5 @@
 """The metric families of GET /metrics. The tables in docs/reference/metrics.md are generated from them."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """Pure functions that collect metric samples from a host snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping
 from typing import Final
 

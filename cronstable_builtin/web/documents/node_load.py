@@ -1,7 +1,5 @@
 """Measures this node's CPU and memory use: of its cgroup (v2) if that has limits, otherwise of the machine."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import deque

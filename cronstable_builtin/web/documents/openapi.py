@@ -1,7 +1,5 @@
 """Builds the OpenAPI 3.1 document from the routes and the types that they name."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence

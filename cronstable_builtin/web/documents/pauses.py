@@ -1,7 +1,5 @@
 """Says what a pause or a resume does to other pauses and to other jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final

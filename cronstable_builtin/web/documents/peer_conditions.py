@@ -1,7 +1,5 @@
 """The conditions in GET /summary that say which peers a node lacks, and why. GET /cluster has fields for that."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Pure functions for the /schedule endpoints: previews, starts per minute, duplicates and free slots."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, time, timedelta, tzinfo

@@ -3,8 +3,6 @@
 A stand-in also shows a removed job with work that is not done, and a failing job that only another node has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC

@@ -1,7 +1,5 @@
 """GET /jobs/{name}/resources: the CPU and memory samples of active and finished runs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """GET /runs: the runs and skips of many jobs, newest first."""
 
-from __future__ import annotations
-
 import hashlib
 import heapq
 import math

@@ -1,7 +1,5 @@
 """Estimates how far back a page of GET /runs reaches, from the newest rows that the node has in memory."""
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence

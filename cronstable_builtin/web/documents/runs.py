@@ -1,7 +1,5 @@
 """Builds the JSON of a run, of a list of runs with its statistics, and of a decision."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """GET /state: the status of the state store, without its contents."""
 
-from __future__ import annotations
-
 from cronstable.api import StateStatus
 from cronstable_builtin.answers.node import StateJson
 

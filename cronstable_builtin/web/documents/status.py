@@ -1,7 +1,5 @@
 """GET /status: one entry or line for each job of this node."""
 
-from __future__ import annotations
-
 import json
 
 from cronstable.api import HostSnapshot, Job

@@ -1,7 +1,5 @@
 """Builds the body of GET /summary, and the reason why a node is not ready."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cronstable.api import (

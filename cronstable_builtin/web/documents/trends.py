@@ -1,7 +1,5 @@
 """GET /jobs/{name}/trends: run statistics for recent time windows."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

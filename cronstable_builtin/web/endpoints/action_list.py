@@ -1,7 +1,5 @@
 """GET /actions: who has done what, when and why."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

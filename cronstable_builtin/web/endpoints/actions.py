@@ -1,7 +1,5 @@
 """The endpoints that start a run, repeat or dismiss an occurrence, and stop the daemon."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """POST /jobs/{name}/cancel."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """The endpoints that pause and mute jobs, and that drain this node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

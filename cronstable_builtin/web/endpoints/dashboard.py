@@ -3,8 +3,6 @@
 The files need no token. The page fetches all data from the API with the user's token.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable

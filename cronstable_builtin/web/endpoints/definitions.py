@@ -1,7 +1,5 @@
 """The endpoints that return job definitions with their secrets masked."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

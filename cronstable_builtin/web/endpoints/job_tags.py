@@ -1,7 +1,5 @@
 """The parameter ``tag`` of the routes that select jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """GET /leadership: the changes of leader that this node has seen."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The endpoints that page through a run's output, download it, and search the runs of a job."""
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import AsyncGenerator, Iterable

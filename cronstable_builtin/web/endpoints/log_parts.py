@@ -1,7 +1,5 @@
 """Reads a log as stretches of lines and the gaps between them, so that no reader passes over a gap."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import Final

@@ -1,7 +1,5 @@
 """Searches the output of runs for a text, as far as one request may go."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import aclosing

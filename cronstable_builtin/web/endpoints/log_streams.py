@@ -1,7 +1,5 @@
 """The streaming endpoints: GET /jobs/{name}/logs and GET /events."""
 
-from __future__ import annotations
-
 import anyio
 from aiohttp import web
 from msgspec import to_builtins

@@ -3,8 +3,6 @@
 Rendering 10,000 jobs takes seconds. A job's lines are therefore cached until it changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

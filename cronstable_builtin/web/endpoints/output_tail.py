@@ -1,7 +1,5 @@
 """Follows the output of one run for one client of GET /jobs/{name}/logs."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Collection, Iterable
 from contextlib import aclosing

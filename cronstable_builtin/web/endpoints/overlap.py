@@ -1,7 +1,5 @@
 """Finds the runs on other nodes that a manual start would overlap, although the job's policy excludes that."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

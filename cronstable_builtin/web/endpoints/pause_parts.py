@@ -1,7 +1,5 @@
 """Pauses or resumes the jobs of a tag, whose names may not fit into one command."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The endpoints about a period of all jobs: its account, and its runs."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence

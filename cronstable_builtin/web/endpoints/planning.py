@@ -1,7 +1,5 @@
 """The /schedule endpoints and the calendars."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, tzinfo
 from typing import Final

@@ -1,7 +1,5 @@
 """The GET endpoints for the status of jobs, the node, the state store and the cluster."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Final, Literal
 

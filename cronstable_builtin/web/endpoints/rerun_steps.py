@@ -1,7 +1,5 @@
 """The endpoint through which the command line and the dashboard work through a repair plan."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Finds the run whose output a request asks for, and the node that ran it."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from typing import Final
 

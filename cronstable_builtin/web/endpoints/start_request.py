@@ -1,7 +1,5 @@
 """Reads the idempotency key, the scheduled time and the parameters of a request to start, rerun or dismiss."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from datetime import datetime

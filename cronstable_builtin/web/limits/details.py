@@ -3,8 +3,6 @@
 A field's name decides, so each document that embeds a job, a run or a series is covered.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any, Final, cast

@@ -1,7 +1,5 @@
 """A host that has only some jobs, and takes only commands about them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """The jobs that one token reaches."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping
 from fnmatch import fnmatchcase, translate

@@ -1,7 +1,5 @@
 """The live services of a snapshot, limited to some jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from itertools import chain

@@ -1,7 +1,5 @@
 """Limits a snapshot to some jobs. A field that is not named here keeps its empty default."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Warns of an item of a token's ``jobs`` that reaches no job."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from cronstable.api import Job, Json, Problem, Severity

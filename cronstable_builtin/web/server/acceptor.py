@@ -3,8 +3,6 @@
 A load balancer cannot repeat a start whose connection was dropped, because the start may have run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The aiohttp application: its routes and the middleware for access control, errors and timeouts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, cast
 

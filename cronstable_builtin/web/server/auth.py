@@ -1,7 +1,5 @@
 """Access control: bearer tokens with scopes, the rights of callers without one, and cross-site requests."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import logging

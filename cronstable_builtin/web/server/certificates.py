@@ -1,7 +1,5 @@
 """Reads the expiry times of the web service's certificates for the metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final

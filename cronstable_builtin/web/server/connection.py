@@ -1,7 +1,5 @@
 """Adds deadlines for request heads and responses to aiohttp's connection handler, which has none."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

@@ -4,8 +4,6 @@ Connections and the pipes of jobs share the daemon's file descriptors. Opening a
 limit any client could leave the jobs without descriptors.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import sys

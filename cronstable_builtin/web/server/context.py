@@ -1,7 +1,5 @@
 """Services that all request handlers share."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ A balancer must not repeat a POST after a 503 or a broken connection, because th
 status 421 promises that it has not.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """Keeps this node's recent events with sequence numbers, so that clients of GET /events can resume."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator
 from dataclasses import replace

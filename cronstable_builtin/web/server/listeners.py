@@ -1,7 +1,5 @@
 """Opens the TCP, TLS and unix socket listeners. A listener that fails is logged and retried later."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import hashlib

@@ -1,7 +1,5 @@
 """Tells where a request without a token comes from, and whether it is addressed to this node."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import socket

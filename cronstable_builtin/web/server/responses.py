@@ -1,7 +1,5 @@
 """Builds responses and parses query parameters and request headers."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from datetime import datetime

@@ -3,8 +3,6 @@
 It does not wait for a reload, because any mistake in any file makes a reload fail.
 """
 
-from __future__ import annotations
-
 from typing import Final, cast
 
 import anyio

@@ -4,8 +4,6 @@ A GET needs ``view`` unless it is listed here, because it may show a command or 
 something. So a new route is closed to a caller who may only read the state.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """Route descriptions, from which both the router and the OpenAPI document are built."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from types import MethodType

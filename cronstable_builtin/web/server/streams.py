@@ -1,7 +1,5 @@
 """Sends server-sent event streams and downloads, and limits their number."""
 
-from __future__ import annotations
-
 import json
 import logging
 import math

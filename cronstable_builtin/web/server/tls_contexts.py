@@ -1,7 +1,5 @@
 """Tracks the current TLS context, so that connections with a replaced certificate can be closed."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 

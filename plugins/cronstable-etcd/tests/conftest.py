@@ -1,7 +1,5 @@
 """A model of etcd's JSON gateway, and fixtures that build stores on it."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

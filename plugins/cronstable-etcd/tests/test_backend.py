@@ -1,7 +1,5 @@
 """The whole backend on virtual time over the model: start, handover, faults, the view."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Writes to the election's keys by operators, clones and other programs, on the model in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The claim log with lost answers, manual changes, trims and a full store, on the model in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any

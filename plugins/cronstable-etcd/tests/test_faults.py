@@ -1,7 +1,5 @@
 """Injects each network fault into each request of each call, and checks the result against the stored state."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

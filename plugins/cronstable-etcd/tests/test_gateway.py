@@ -1,7 +1,5 @@
 """Failing members, expired tokens and invalid answers, on the model in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The lease store under faults, on the model in virtual time."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

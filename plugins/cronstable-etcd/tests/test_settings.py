@@ -1,7 +1,5 @@
 """Validation of the etcd settings. No message may show a password."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from importlib import resources

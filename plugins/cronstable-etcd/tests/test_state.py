@@ -1,7 +1,5 @@
 """The state store's fault handling and request counts, on the model in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A shared directory whose locks, faults and clocks a test controls, and nodes that use it without any event loop."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -4,8 +4,6 @@ Each command is answered with ``done COMMAND PID``. ``fork`` starts a child with
 exec, and ``exec`` replaces this program. ``PID`` is the child's, if there is one.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@
 ``state_storm.py ROOT`` logs the records that it reads to ``ROOT/seen``.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

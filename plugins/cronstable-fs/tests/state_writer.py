@@ -5,8 +5,6 @@ a write. It logs each step and its result to ``ROOT/n.log``. When a process surv
 processes and exits.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Error messages and counters for busy locks."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The whole backend on virtual time: start, refusal, handover, the view."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

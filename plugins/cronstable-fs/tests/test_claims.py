@@ -1,7 +1,5 @@
 """The claim log under faults: at every single call of an append the process fails, dies, or loses its lock."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

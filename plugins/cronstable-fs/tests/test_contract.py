@@ -1,7 +1,5 @@
 """The contracts of a lease store over a real directory: with real threads and clocks, and elections in virtual time."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

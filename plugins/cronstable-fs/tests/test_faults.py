@@ -1,7 +1,5 @@
 """Fails or kills each operation at each system call, and checks that the lease stays intact."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable

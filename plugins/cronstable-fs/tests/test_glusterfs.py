@@ -1,7 +1,5 @@
 """A real network file system: one GlusterFS server and three FUSE mounts on loopback, each standing for one host."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

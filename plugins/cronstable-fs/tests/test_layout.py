@@ -1,7 +1,5 @@
 """Encoded file names are unique, also without case, and never too long."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

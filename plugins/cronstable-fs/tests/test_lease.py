@@ -1,7 +1,5 @@
 """The lease store's operations, with no fault or a single fault."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The startup checks of locks, topology and clock skew."""
 
-from __future__ import annotations
-
 import errno
 import os
 from typing import Any

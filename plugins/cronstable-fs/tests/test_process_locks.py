@@ -1,7 +1,5 @@
 """Process locks: a lease is released early only if its holder's process has provably ended."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import json

@@ -1,7 +1,5 @@
 """Process locks with real processes: an ended process is detected at once, and a stopped one is not."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

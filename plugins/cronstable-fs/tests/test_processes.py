@@ -1,7 +1,5 @@
 """A stress test of real processes on one directory."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Reboot marks allow at most one run per job and job set."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from typing import Any

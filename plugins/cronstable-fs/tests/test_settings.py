@@ -1,7 +1,5 @@
 """The section ``cluster.filesystem``: its rules, its schema, and what the plugin registers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import cronstable_fs

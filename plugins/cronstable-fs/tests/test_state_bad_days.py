@@ -1,7 +1,5 @@
 """The state store on a disk that is full, read-only, deleted, unmounted, corrupted, hung or contended."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

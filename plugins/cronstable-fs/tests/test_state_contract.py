@@ -1,7 +1,5 @@
 """The contract of a state store over a real directory, with real threads; and of its leases."""
 
-from __future__ import annotations
-
 import errno
 import json
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Kills a process at every file system change. Acknowledged data must survive, and names and fences must grow."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -4,8 +4,6 @@
 store must separate terms without relying on time.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import sys

@@ -1,7 +1,5 @@
 """Test clusters: pure nodes on a reachability graph, and real elections on an in-memory network in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """The election driver: ETags, invalid responses, rotation, pushes and restarts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """``cronstable certs`` creates certificates that the backend can use."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import ssl

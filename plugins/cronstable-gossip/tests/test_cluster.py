@@ -1,7 +1,5 @@
 """Whole clusters in virtual time, on an in-memory network with injected faults."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections import Counter

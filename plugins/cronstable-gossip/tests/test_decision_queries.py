@@ -1,7 +1,5 @@
 """Decision queries to peers in virtual time: results, failures and rate limits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

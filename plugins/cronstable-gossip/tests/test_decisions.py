@@ -1,7 +1,5 @@
 """Encoding and decoding of decision responses, including size limits and invalid input."""
 
-from __future__ import annotations
-
 import json
 from types import MappingProxyType
 from typing import Any

@@ -1,7 +1,5 @@
 """Election results on all small reachability graphs and on random larger ones."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from itertools import combinations, permutations

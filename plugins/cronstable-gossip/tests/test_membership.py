@@ -1,7 +1,5 @@
 """The state machine of one node: candidacy, stale views, unreachable leaders and poll timing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

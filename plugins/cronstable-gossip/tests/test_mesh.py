@@ -1,7 +1,5 @@
 """``cluster.observability``: its settings, node stats and failed starts."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Mapping

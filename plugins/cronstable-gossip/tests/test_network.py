@@ -1,7 +1,5 @@
 """The transport over real TLS on the loopback interface: authentication, limits, connection reuse and rotation."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

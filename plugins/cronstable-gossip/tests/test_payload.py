@@ -1,7 +1,5 @@
 """Encoding and decoding of reports, including size limits and invalid input."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from collections.abc import Iterator

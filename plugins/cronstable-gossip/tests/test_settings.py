@@ -1,7 +1,5 @@
 """The gossip keys: addresses, the peer list, errors and advisories."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The run summaries that a node sends to its peers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC
 

@@ -1,7 +1,5 @@
 """The effect of one poll on a peer's state, and the scenarios in scenarios.txt."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ The tests in servers/test_page.py check it against a real apiserver. Run it with
 [--token T] [--cert FILE --key FILE]``.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

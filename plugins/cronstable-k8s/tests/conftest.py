@@ -1,7 +1,5 @@
 """The stand-in for an apiserver, and stores over it, in virtual time."""
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping

@@ -1,7 +1,5 @@
 """Credentials: a pod's service account, kubeconfigs of every sort, files that rotate or are half-written."""
 
-from __future__ import annotations
-
 import base64
 import importlib
 import ssl

@@ -1,7 +1,5 @@
 """The whole backend in virtual time: takeover times, the cluster view and request rates."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The claim log's annotation."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Kubernetes-specific behaviour of claims, entries and reboot marks, beyond the contract tests."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Awaitable, Callable

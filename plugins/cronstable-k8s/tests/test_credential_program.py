@@ -1,7 +1,5 @@
 """The official client with a kubeconfig's credential program, which fails or whose token is refused."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

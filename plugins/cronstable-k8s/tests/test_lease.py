@@ -1,7 +1,5 @@
 """The lease store with conflicts, lost answers, refusals, manual changes and failing watches."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

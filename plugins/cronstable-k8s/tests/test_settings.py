@@ -1,7 +1,5 @@
 """Validation of the ``cluster.kubernetes`` section."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """``cronstable simulate`` uses the same timing as this backend."""
 
-from __future__ import annotations
-
 import pytest
 from cronstable_k8s.backend import compute_timing
 from cronstable_k8s.settings import KubernetesSettings

@@ -1,7 +1,5 @@
 """Fixtures that record Apprise's requests instead of sending them."""
 
-from __future__ import annotations
-
 import io
 import socket
 

@@ -1,7 +1,5 @@
 """The requests that Apprise builds, retries, and keeping URLs out of errors and logs."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Fixtures that send messages over a fake network."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Mapping
 from types import MappingProxyType

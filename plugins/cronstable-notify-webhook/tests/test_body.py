@@ -1,7 +1,5 @@
 """Rendering and escaping of request bodies."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

@@ -1,7 +1,5 @@
 """Webhook requests, response handling, and keeping secrets out of errors."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

@@ -1,7 +1,5 @@
 """TAB completion in real shells."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

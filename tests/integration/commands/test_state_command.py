@@ -1,7 +1,5 @@
 """``cronstable state`` against real filesystem stores."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """A real shell agrees with the commands that a crontab yields."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fixtures for running jobs as real processes."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The cases about single runs, each with real processes."""
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Awaitable, Callable

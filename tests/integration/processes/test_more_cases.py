@@ -1,7 +1,5 @@
 """Data-driven cases that run one real process and check its record."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """A job keeps apart from the daemon: in its variables, in its home, and in what root does for it."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import tempfile

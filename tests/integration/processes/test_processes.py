@@ -1,7 +1,5 @@
 """Programs that plugins run through the host: exit code, output and cleanup."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Orphans are collected by the daemon as PID 1 or subreaper, and no exit code is stolen."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Runs as real processes: their environment, output and termination."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import logging

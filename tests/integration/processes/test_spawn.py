@@ -1,7 +1,5 @@
 """The spawner with real processes: output after exit, release, and signal state."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -1,7 +1,5 @@
 """Jobs with ``user`` and ``group`` run with exactly those ids, or not at all."""
 
-from __future__ import annotations
-
 import grp
 import json
 import os

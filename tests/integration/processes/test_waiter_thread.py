@@ -1,7 +1,5 @@
 """The spawner's fallbacks, a waiter thread and polling, when it cannot use a pidfd."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

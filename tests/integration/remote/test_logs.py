@@ -1,7 +1,5 @@
 """Where ``logs`` begins and stops reading, how its streams time out, and what a search prints."""
 
-from __future__ import annotations
-
 import http.client
 import http.server
 import json

@@ -1,7 +1,5 @@
 """``cronstable why`` against a server with canned answers; a real daemon answers in ``tests/live``."""
 
-from __future__ import annotations
-
 import http.server
 import json
 import socket

@@ -1,7 +1,5 @@
 """Real daemons, and SMTP and HTTP servers that receive their reports."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The Apprise reporter of a real daemon against local HTTP servers."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import subprocess

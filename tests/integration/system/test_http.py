@@ -1,7 +1,5 @@
 """The HTTP client against a small server on this machine: complete answers, streams, deadlines, broken connections."""
 
-from __future__ import annotations
-
 import gc
 import ssl
 import subprocess

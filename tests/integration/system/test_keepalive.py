@@ -1,7 +1,5 @@
 """The connections that can be quiet for minutes send probes, so that a firewall does not forget them."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Tests the run observers for statsd, check-ins and resource sampling."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A whole daemon exports spans."""
 
-from __future__ import annotations
-
 import sys
 from datetime import UTC
 from types import SimpleNamespace

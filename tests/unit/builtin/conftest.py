@@ -1,7 +1,5 @@
 """Report messages and a fake host for notifier tests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC
 

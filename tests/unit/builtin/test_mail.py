@@ -1,7 +1,5 @@
 """Mail headers, bodies and settings, including protection against header injection."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Callable, Mapping

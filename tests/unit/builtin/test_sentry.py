@@ -1,7 +1,5 @@
 """Sentry events and the validation of the ``sentry`` section."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 

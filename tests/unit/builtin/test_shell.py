@@ -1,7 +1,5 @@
 """The shell reporter's variables, settings and failure handling."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Report templates are sandboxed, tolerate undefined variables and fall back to plain text."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.model.job import Json

@@ -1,7 +1,5 @@
 """Tests run spans with an in-memory exporter."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from datetime import UTC

@@ -1,7 +1,5 @@
 """The options of the daemon that are checked before anything starts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

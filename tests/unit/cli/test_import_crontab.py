@@ -1,7 +1,5 @@
 """``cronstable import crontab`` prints a configuration that behaves like the crontab."""
 
-from __future__ import annotations
-
 import getpass
 import io
 import os

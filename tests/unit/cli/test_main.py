@@ -1,7 +1,5 @@
 """Command dispatch, usage errors and exit codes."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

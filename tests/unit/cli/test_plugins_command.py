@@ -1,7 +1,5 @@
 """``cronstable plugins`` lists each plugin with its health and always exits with 0."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 

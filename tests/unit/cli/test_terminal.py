@@ -1,7 +1,5 @@
 """Formatting of tables, durations and untrusted text."""
 
-from __future__ import annotations
-
 from datetime import UTC
 from zoneinfo import ZoneInfo
 

@@ -1,7 +1,5 @@
 """Plugins, fake backends and a file loader for configuration tests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Backend selection and key ownership in the ``cluster`` section."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

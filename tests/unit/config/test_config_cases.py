@@ -1,7 +1,5 @@
 """Runs the ``config-*.yaml`` cases, each with its input files and expected result."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping
 from os.path import normpath

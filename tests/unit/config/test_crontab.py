@@ -1,7 +1,5 @@
 """Loading classic crontabs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """YAML as values and positions."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

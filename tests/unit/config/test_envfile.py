@@ -1,7 +1,5 @@
 """The syntax of an ``env_file``."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.config.envfile import EnvFileError, parse_env_file

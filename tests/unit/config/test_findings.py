@@ -1,7 +1,5 @@
 """One load reports all mistakes in all files, in plain words and with their positions."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

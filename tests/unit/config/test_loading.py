@@ -1,7 +1,5 @@
 """Loading files, directories, includes, defaults and variables."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

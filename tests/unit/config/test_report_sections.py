@@ -1,7 +1,5 @@
 """Notifiers validate their own sections, and their findings point to the right line."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """The loader never raises for user input, and plugin checks receive the merged jobs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Secrets fail closed and never appear in findings."""
 
-from __future__ import annotations
-
 import os
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Validating once per job shape gives the same results as jsonschema."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """``sharedDefaults`` reaches the jobs of every file, and validation names the jobs that still have no alert."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.config import format_findings

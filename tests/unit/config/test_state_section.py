@@ -1,7 +1,5 @@
 """Store selection and key ownership in the ``state`` section."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

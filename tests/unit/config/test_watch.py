@@ -1,7 +1,5 @@
 """Detecting changes to the files of a configuration."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Zones by name, and the zone of the host for ``utc: false``."""
 
-from __future__ import annotations
-
 import importlib
 import zoneinfo
 from datetime import UTC, datetime

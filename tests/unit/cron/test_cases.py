@@ -1,7 +1,5 @@
 """Every schedule case of tests/cases, as data."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 from zoneinfo import ZoneInfo

@@ -1,7 +1,5 @@
 """The exact text of schedule descriptions and lint warnings."""
 
-from __future__ import annotations
-
 from datetime import UTC, tzinfo
 from zoneinfo import ZoneInfo
 

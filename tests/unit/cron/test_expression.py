@@ -1,7 +1,5 @@
 """The public API of Schedule, and the expressions that it accepts and rejects."""
 
-from __future__ import annotations
-
 import ast
 import tracemalloc
 from dataclasses import FrozenInstanceError

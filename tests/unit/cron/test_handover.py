@@ -1,7 +1,5 @@
 """Occurrences depend only on the time, so a handover between nodes neither loses nor repeats one."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from itertools import pairwise
 from zoneinfo import ZoneInfo

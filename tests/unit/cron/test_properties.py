@@ -1,7 +1,5 @@
 """Compares the search with an independent oracle that checks every minute."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, timezone, tzinfo

@@ -1,7 +1,5 @@
 """L, L-n, nW, LW, Ld and d#n on every month of 28 years, against the standard library's calendar."""
 
-from __future__ import annotations
-
 import calendar
 from collections.abc import Callable, Iterator
 from datetime import UTC, date, datetime, timedelta

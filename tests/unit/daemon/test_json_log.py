@@ -1,7 +1,5 @@
 """Tests the JSON log format, which has one object per line."""
 
-from __future__ import annotations
-
 import json
 import logging
 import sys

@@ -1,7 +1,5 @@
 """Tests configuration reloads after file changes and SIGHUP."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Tests the warnings that are logged when the claim log does not answer."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import anyio

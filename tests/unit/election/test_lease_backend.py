@@ -1,7 +1,5 @@
 """Tests the lease driver's logging, shutdown and handling of a faulty store, in virtual time."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests how the cluster manager starts, rebuilds and stops elections and reports transitions."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The template variables of job reports and cluster events."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC
 from zoneinfo import ZoneInfo

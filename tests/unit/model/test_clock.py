@@ -1,7 +1,5 @@
 """Alignment of periodic polls."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.model.clock import Instant, time_until_next_tick

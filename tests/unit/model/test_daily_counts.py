@@ -1,7 +1,5 @@
 """Outcome counts per quarter of an hour: placement, size limit and completeness."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 

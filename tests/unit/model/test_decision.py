@@ -1,7 +1,5 @@
 """The decision buffer: capacity, one final record per occurrence, and lookup by job."""
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Sequence

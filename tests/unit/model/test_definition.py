@@ -1,7 +1,5 @@
 """Job definitions contain every non-default setting and no secrets."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from datetime import UTC

@@ -1,7 +1,5 @@
 """Lists, for every job key of our plugins, whether the API shows or masks its value."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import UTC
 from typing import Any, Final

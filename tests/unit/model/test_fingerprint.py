@@ -1,7 +1,5 @@
 """The job-set ID: golden vectors, and what must and must not change it."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import replace
 from datetime import UTC

@@ -1,7 +1,5 @@
 """Which hooks follow from the end of a run."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.model.hooks import select_hooks

@@ -1,7 +1,5 @@
 """The last run of a job is independent of skips and of the order in which records arrive."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

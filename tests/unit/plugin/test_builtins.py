@@ -1,7 +1,5 @@
 """Built-in plugins pass the checks for third-party plugins, including those that are skipped at start."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

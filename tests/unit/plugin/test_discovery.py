@@ -1,7 +1,5 @@
 """Discovery of working, broken, duplicate and disabled plugins."""
 
-from __future__ import annotations
-
 import importlib.metadata
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Loading plugins, and the errors reported for unusable or missing ones."""
 
-from __future__ import annotations
-
 import io
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A first-party notifier or state store yields its name to a third-party plugin that had it first."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.plugin import hints

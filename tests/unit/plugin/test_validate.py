@@ -1,7 +1,5 @@
 """The rules for descriptors and their error messages."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

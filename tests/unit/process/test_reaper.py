@@ -1,7 +1,5 @@
 """Which children the reaper reaps and when, with a fake process table."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """User and group lookup, with a fake account database."""
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

@@ -1,7 +1,5 @@
 """The real clock's sleep, on a loop that skips its waits."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that the console keeps order and drops lines instead of blocking."""
 
-from __future__ import annotations
-
 import logging
 import os
 

@@ -1,7 +1,5 @@
 """Tests the ordering, limits and logging of the delivery queue."""
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Awaitable, Callable

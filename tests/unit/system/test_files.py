@@ -1,7 +1,5 @@
 """Tests the real file system adapter and its locks."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Sources of secrets, as plugins read them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests blocking calls in thread lanes, including calls that hang."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

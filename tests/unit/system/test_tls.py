@@ -1,7 +1,5 @@
 """Loading and reloading certificates, including half-written files."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

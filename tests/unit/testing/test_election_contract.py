@@ -1,7 +1,5 @@
 """The host's lease driver passes the election contract, and the contract catches broken elections."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

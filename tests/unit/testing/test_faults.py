@@ -1,7 +1,5 @@
 """The effect of each injected store fault on the store and on the caller."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import anyio

@@ -1,7 +1,5 @@
 """The effect of each injected HTTP fault on the server and on the caller."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Mapping
 from types import MappingProxyType

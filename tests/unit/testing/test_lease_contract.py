@@ -1,7 +1,5 @@
 """The reference store passes its own contract, and the contract cannot be weakened by a subclass."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.testing.claims_contract import ClaimLogContract

@@ -1,7 +1,5 @@
 """``certify`` derives a level from a module's suites and rejects a capability without a suite."""
 
-from __future__ import annotations
-
 import sys
 from types import ModuleType
 

@@ -1,7 +1,5 @@
 """The contract suites catch every planted bug and pass the reference store."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.testing.claims_contract import ClaimLogContract

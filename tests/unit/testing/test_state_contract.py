@@ -1,7 +1,5 @@
 """The memory state store passes the contract, and the contract catches each planted bug."""
 
-from __future__ import annotations
-
 import hashlib
 import posixpath
 import unicodedata

@@ -1,7 +1,5 @@
 """The virtual event loop, the virtual clock and the helpers that wait for a condition."""
 
-from __future__ import annotations
-
 import anyio
 import anyio.lowlevel
 import pytest

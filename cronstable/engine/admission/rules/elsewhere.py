@@ -1,7 +1,5 @@
 """What the admission queue asks about the runs on other nodes, for an attempt that starts without a claim."""
 
-from __future__ import annotations
-
 from types import MappingProxyType
 from typing import Final
 

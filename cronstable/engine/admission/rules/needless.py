@@ -3,8 +3,6 @@
 A rule sees only that a parent was skipped. Its words would make the child look blocked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from cronstable.engine.claims.values import ResultTracker

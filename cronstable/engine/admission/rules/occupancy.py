@@ -1,7 +1,5 @@
 """Counts the attempts that hold permits in pools: those that run here or elsewhere, and those about to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from cronstable.engine.scope import is_every_node

@@ -1,7 +1,5 @@
 """The admission queue: asks the rules about each attempt, and again when something that they have read changes."""
 
-from __future__ import annotations
-
 import bisect
 import heapq
 import math

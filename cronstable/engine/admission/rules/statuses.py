@@ -1,7 +1,5 @@
 """Gives the rules the status of an occurrence, and collects the occurrences whose status must be looked up."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What an admission rule sees while it decides on one attempt."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 

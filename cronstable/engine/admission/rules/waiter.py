@@ -1,7 +1,5 @@
 """An attempt in the admission queue, and the parent occurrences that it waits for."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Container, Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Keeps a wrong clock from doing lasting harm to the claim log. See the rule ``clocks`` in claims/README.md."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

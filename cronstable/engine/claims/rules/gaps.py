@@ -3,8 +3,6 @@
 See the rules ``through`` and ``backlog`` in claims/README.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import Enum, auto
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides when handover notes are read and written, and which jobs they block."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from types import MappingProxyType
 from typing import Final

@@ -1,7 +1,5 @@
 """Handover notes. Each process keeps one in the store to announce runs that continue after its term has ended."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Decides when a leader counts as blocked, and when it gives way: it releases the lease for another node."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Tracks since when each job has been in force, so that earlier occurrences are neither caught up nor missed."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType

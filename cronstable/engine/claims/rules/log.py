@@ -6,8 +6,6 @@ no attempt is started twice. Its rules are named and explained in claims/README.
 A claim is *returned* once its process has promised never to start it. ``collect_returned`` lists where that is kept.
 """
 
-from __future__ import annotations
-
 import math
 from types import MappingProxyType
 from typing import Final, assert_never

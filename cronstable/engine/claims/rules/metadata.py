@@ -1,7 +1,5 @@
 """Log metadata: small named values that the claim log keeps until they are removed."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final

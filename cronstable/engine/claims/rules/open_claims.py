@@ -1,7 +1,5 @@
 """Tracks each claim in the log until its run has ended. See engine/recovery/README.md."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Keeps the cluster's pause set in the claim log, as one metadata item for each change."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import to_builtins

@@ -4,8 +4,6 @@ This module decides whether a claim may be launched and what is logged if it is 
 ``ClaimWriter`` do the launching, waiting and writing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Reads the claim log at the beginning of a term, and finds the times that lost records may have decided."""
 
-from __future__ import annotations
-
 import math
 from types import MappingProxyType
 from typing import Final

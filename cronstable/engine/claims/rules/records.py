@@ -4,8 +4,6 @@ Version 2.0 fixed the keys of a record, and any other key or encoding counts as 
 ``RunChanges``, are therefore one JSON text at the end of the returned run ids. Readers ignore unknown fields in it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Remembers how the occurrences of parent jobs have ended, and keeps that in the log. See the rule ``results``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 

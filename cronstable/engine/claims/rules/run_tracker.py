@@ -1,7 +1,5 @@
 """Decides when the ends of claimed runs are logged, and which open claims have lost their process."""
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterator

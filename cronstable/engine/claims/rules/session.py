@@ -1,7 +1,5 @@
 """Follows the terms of one election and decides when the claims driver sweeps, retries and trims."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from itertools import starmap

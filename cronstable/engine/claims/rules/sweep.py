@@ -3,8 +3,6 @@
 Every sweep considers all of them, so a badly timed change of leader, late answer or restart cannot lose one.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterable
 from enum import StrEnum

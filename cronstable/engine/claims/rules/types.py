@@ -1,7 +1,5 @@
 """Records, state, events and commands of the claim log state machine. claims/README.md defines the terms."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping
 from enum import IntEnum, StrEnum

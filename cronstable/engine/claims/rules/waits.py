@@ -1,7 +1,5 @@
 """Keeps the occurrences that admission rules hold back, so that the next leader finds them. See the rule ``waits``."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Final

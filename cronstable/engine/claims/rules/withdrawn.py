@@ -1,7 +1,5 @@
 """Finds the occurrences that a reload left undecided. See the rule ``withdrawn`` in claims/README.md."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ The copy has each job's changes, and not only their result. A change that the no
 among them by its order, and the layers and the protection hold as before.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The pauses and resumes of a cluster, in a form that nodes can merge in any order."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase

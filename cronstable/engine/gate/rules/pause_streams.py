@@ -1,7 +1,5 @@
 """Names the streams of pauses and of mutes. Both have the same records, so only the stream tells them apart."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """A job's pauses as time intervals. Past pauses are kept, so that catch-up does not run paused occurrences."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final

@@ -7,8 +7,6 @@ Each node applies these rules to a job's changes. So they also hold if the node 
 earlier pause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec import Struct

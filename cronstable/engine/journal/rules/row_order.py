@@ -8,8 +8,6 @@ Rows sort by their finish time, because a row may reach the store late. Two fact
   writer's clock was behind.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Divides a job's gaps into the times that were surely missed, and the times that a daemon may have started."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

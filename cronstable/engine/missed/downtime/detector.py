@@ -1,7 +1,5 @@
 """Notices downtime for jobs that need no claim: the time before this daemon started, suspensions and clock jumps."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from attrs import define

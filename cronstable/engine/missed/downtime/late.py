@@ -1,7 +1,5 @@
 """Takes the occurrences that the scheduler cannot start on time."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Decides the occurrences that were lost among nodes that elect without a lease."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from attrs import define

@@ -1,7 +1,5 @@
 """Notices when this node gains or loses a job, through a reload or the election."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from contextlib import suppress

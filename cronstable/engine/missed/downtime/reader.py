@@ -1,7 +1,5 @@
 """Reads how far earlier daemons have come with a job."""
 
-from __future__ import annotations
-
 from attrs import define
 from msgspec.structs import replace
 

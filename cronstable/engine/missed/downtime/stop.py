@@ -1,7 +1,5 @@
 """Records how far the daemon has come when it stops."""
 
-from __future__ import annotations
-
 from attrs import define
 
 from cronstable.engine.gate.gate import Gate

@@ -1,7 +1,5 @@
 """Remembers the gaps that are still to be decided."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 

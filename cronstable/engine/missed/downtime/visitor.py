@@ -1,7 +1,5 @@
 """Chooses how one job's gaps are decided, by what the nodes share and what the store has answered so far."""
 
-from __future__ import annotations
-
 import logging
 
 from attrs import define

@@ -1,7 +1,5 @@
 """Closes each gap in the claim log once it is decided."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from attrs import define

@@ -1,7 +1,5 @@
 """Decides one job's part of a gap in the claim log. The state store fills in what the log does not show."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from attrs import define

@@ -1,7 +1,5 @@
 """Notices a cluster's downtime from the gaps in its claim log."""
 
-from __future__ import annotations
-
 import logging
 import math
 from typing import Final

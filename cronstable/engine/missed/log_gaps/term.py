@@ -1,7 +1,5 @@
 """Holds a leader's progress with the open gaps during one term."""
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 from cronstable.engine.claims.client import ClaimLogClient

@@ -1,7 +1,5 @@
 """Reads what is known of each job in a gap of the claim log."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """The job-set snapshot: a stored record of the jobs that are in force, and since when."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final

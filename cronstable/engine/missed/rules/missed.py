@@ -1,7 +1,5 @@
 """Sorts the occurrences of a gap into those that were paused, those that run late, and those that are missed."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Mapping, Sequence

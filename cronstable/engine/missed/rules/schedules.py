@@ -1,7 +1,5 @@
 """A record of the jobs' schedules. After an edit, it shows which earlier times were due under the old one too."""
 
-from __future__ import annotations
-
 import hashlib
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Decides from the versions of a run list whether its daemon is dead."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Decides when a job's failures cause an alert, a reminder or a recovery message."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, Literal
 

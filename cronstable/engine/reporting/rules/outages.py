@@ -1,7 +1,5 @@
 """Decides when a condition that comes and goes counts as one outage, and when that outage is over."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Tracks the jobs whose hooks may have an incident open in a paging service. ``reports.py`` closes the incidents."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Sequence
 
 from msgspec import Struct

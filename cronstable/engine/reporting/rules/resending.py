@@ -1,7 +1,5 @@
 """Decides when to resend a failure report that its receiver did not take. ``delivery.py`` sends it."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Collection, Iterator

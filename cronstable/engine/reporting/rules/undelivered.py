@@ -1,7 +1,5 @@
 """Remembers the reports that did not reach their receivers, for ``cronstable status``."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

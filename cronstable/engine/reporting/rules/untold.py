@@ -1,7 +1,5 @@
 """Finds the rows that a late message is about. ``untold.py`` decides when such a message is due."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from cronstable.engine.state.rules.versions import JobVersion, find_return

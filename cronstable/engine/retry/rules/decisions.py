@@ -1,7 +1,5 @@
 """Decides whether a stored or inherited attempt is resumed, ended or left alone."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

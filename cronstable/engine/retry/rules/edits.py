@@ -1,7 +1,5 @@
 """Decides what an edit of a job means for a retry that was planned before it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from cronstable.engine.retry.rules.records import PlannedAttempt

@@ -1,7 +1,5 @@
 """Encodes a waiting retry as an outbox entry, for a next leader that could not find it in a state store."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

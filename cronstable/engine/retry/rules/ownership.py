@@ -5,8 +5,6 @@ Each operation is a generator that yields store requests and receives their answ
 sees all earlier writes. Only a launch can go on without the lock, if the store cannot grant it and the policy allows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Sequence
 from enum import Enum
 from typing import Final

@@ -4,8 +4,6 @@ Each job has one stream, in which the records of several sequences can alternate
 ISO 8601 in the store. The field names of the records, in camel case, are the stored keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime

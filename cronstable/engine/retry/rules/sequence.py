@@ -4,8 +4,6 @@ A job has at most one retry sequence, which waits for at most one attempt. Overl
 cause duplicate retries.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from enum import Enum, auto
 

@@ -3,8 +3,6 @@
 A store trims by count alone. The records that must stay are therefore appended again before they come near the limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Closes the stored record of a retry that will not be made, so that one daemon reports the failure before it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Records a due retry as launched before it starts, so that no other daemon starts it too."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Passes a retry on to another daemon: the next one on this node, or the job's new owner."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import anyio

@@ -1,7 +1,5 @@
 """Saves the waiting retries of this daemon in the state store and the claim log."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

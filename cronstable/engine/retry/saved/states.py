@@ -24,8 +24,6 @@ LEFT       ENDED      the daemon exits, and left it without confirmation  RetryL
 =========  =========  ==================================================  ==============================
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from msgspec import Struct

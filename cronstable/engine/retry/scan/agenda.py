@@ -1,7 +1,5 @@
 """Notes which jobs the scan must check, and when."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Carries out what the scan has decided about a stored retry: resumes it, takes it over or ends it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from functools import partial

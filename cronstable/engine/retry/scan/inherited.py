@@ -1,7 +1,5 @@
 """Collects the retries that this leader learns of through the claim log, until the scan has dealt with them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from attrs import define

@@ -1,7 +1,5 @@
 """Lists the jobs that have stored retries, and passes each job to the part of the scan that deals with them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from typing import Final

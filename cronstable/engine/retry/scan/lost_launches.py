@@ -1,7 +1,5 @@
 """Ends a retry whose daemon was lost between its "launched" record and its start."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 ``engine/scope.py`` explains the rules ``OtherRetry.INHERIT`` and ``OtherRetry.LEAVE``.
 """
 
-from __future__ import annotations
-
 import logging
 
 import anyio

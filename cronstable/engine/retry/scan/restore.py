@@ -1,7 +1,5 @@
 """Resumes the retries that this node saved before its restart."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from attrs import define

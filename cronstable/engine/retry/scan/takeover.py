@@ -1,7 +1,5 @@
 """Takes over the retries that other nodes have left in a shared state store, on the node that owns the job."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import assert_never
 

@@ -1,7 +1,5 @@
 """Implements ``onLeaseLost``, which ends a run before the lease deadline, when another node could take over."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

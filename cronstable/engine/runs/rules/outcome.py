@@ -1,7 +1,5 @@
 """Applies ``failsWhen`` to a finished process, and says which ends are interruptions."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the first line of a run's output that has a text of ``failsWhen.outputContains``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

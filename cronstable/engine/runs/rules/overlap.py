@@ -1,7 +1,5 @@
 """Applies ``concurrencyPolicy`` when a job is due while it is still running."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

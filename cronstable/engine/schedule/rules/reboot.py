@@ -4,8 +4,6 @@ A marker that names the boot is written before the run starts, so restarting the
 between the two steps loses the run. The start of a container is a boot too, because it brings a new process 1.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Final

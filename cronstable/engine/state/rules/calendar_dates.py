@@ -1,7 +1,5 @@
 """Remembers which times each calendar has excluded, so that an edit of its dates does not change the past."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo
 from itertools import islice

@@ -1,7 +1,5 @@
 """The stored form of job metrics, which lets counters continue after a restart."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType

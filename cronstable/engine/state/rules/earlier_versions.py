@@ -1,7 +1,5 @@
 """Adds the versions from before a node's store was created. Only a peer with an older store has them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 

@@ -4,8 +4,6 @@ A store returns the rows that were stored last. After an outage, those can all b
 late row says when it was stored. Each row before it had ended by that time.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Mapping, Sequence
 from itertools import pairwise

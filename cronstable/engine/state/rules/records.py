@@ -1,7 +1,5 @@
 """State store records: their envelope, stream names, retention counts and the run history format."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

@@ -1,7 +1,5 @@
 """The keys and values of outbox entries. An entry holds an unstored row, or a failure's undelivered reports."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Mapping
 from typing import Final

@@ -5,8 +5,6 @@ nor a record within the grace period mentions it. The manifests must also cover 
 node back after a long shutdown would delete the jobs of nodes that have not started yet.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Decides whose jobs count while the nodes of a cluster have different ones. See the README."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ is a generator that yields requests and receives a ``SlotAnswer`` for each.
 A record alone does not show that its holder is alive, because many stores keep it for ever and without a date.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Mapping
 from collections.abc import Set as AbstractSet
 from enum import Enum

@@ -1,7 +1,5 @@
 """Remembers how each job was defined before an edit, so that the edit does not change the account of the past."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

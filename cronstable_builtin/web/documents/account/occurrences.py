@@ -1,7 +1,5 @@
 """The single occurrences of GET /audit, from which ``backfill`` plans."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 

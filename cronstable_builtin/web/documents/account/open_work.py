@@ -1,7 +1,5 @@
 """Tells which occurrences of an audit still need a person, and which a later run has made up for."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Adds to the single occurrences of GET /audit what the job's parents mean for a backfill of each."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from datetime import datetime

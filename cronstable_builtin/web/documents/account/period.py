@@ -1,7 +1,5 @@
 """GET /audit: the counts of a period, what is not done with its repairs, what is left out, and the cells of a grid."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections import Counter

@@ -1,7 +1,5 @@
 """GET /audit/to-repair and its two plans: what needs a person, and the reruns or confirmations that settle it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from cronstable.api import HostSnapshot, JobHistory, RepairEntry, RepairList, RepairPlan, make_judge

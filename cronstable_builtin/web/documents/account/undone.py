@@ -1,7 +1,5 @@
 """Describes the series that are not done, each with its cause and its repair."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final

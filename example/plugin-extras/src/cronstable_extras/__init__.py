@@ -1,7 +1,5 @@
 """Hooks for a job key, two checks, a service, a notifier and a command. The other modules load on demand."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from cronstable.api import (

@@ -1,7 +1,5 @@
 """A subcommand, written as an ordinary click command. Its return value is the exit code."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import BinaryIO
 

@@ -1,7 +1,5 @@
 """A notifier that appends each message to a file as one line of JSON."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 

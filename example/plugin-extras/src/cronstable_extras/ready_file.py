@@ -1,7 +1,5 @@
 """A service that touches a file regularly while this node is ready."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

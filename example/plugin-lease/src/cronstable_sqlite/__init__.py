@@ -1,7 +1,5 @@
 """The hook of the SQLite lease backend. The store is imported only for ``backend: sqlite``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cronstable.api import Capability, ElectionBackend, hookimpl

@@ -1,7 +1,5 @@
 """The calendar sources ``dates``, ``holidays`` and ``ical``. Each imports its libraries only when it is configured."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

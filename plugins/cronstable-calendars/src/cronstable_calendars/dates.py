@@ -1,7 +1,5 @@
 """The source ``dates``: days and ranges of days."""
 
-from __future__ import annotations
-
 import calendar
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Warns about a calendar whose dates run out."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
 from typing import Final

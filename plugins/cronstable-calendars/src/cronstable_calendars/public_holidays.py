@@ -1,7 +1,5 @@
 """The source ``holidays``: the public holidays of a country, from the library ``holidays``."""
 
-from __future__ import annotations
-
 import difflib
 import warnings
 from collections.abc import Mapping

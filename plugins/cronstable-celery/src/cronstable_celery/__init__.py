@@ -1,7 +1,5 @@
 """The hooks of the ``celery`` runner. Every command imports this module, so it does not import Celery."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """What the runs of a daemon share: one client process and one poller for each app or broker."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import cache

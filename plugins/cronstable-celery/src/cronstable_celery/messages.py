@@ -4,8 +4,6 @@ The daemon sends a ``Target`` and then ``Batch`` after ``Batch``. The target and
 order. A line from the client is a list of replies.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import Struct, field

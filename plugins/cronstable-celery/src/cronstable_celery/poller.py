@@ -1,7 +1,5 @@
 """Waits for the results of all tasks of one app, and decides when a task is lost."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Runs a client process and passes requests to it. The plugin's DESIGN.md says why Celery needs such a process."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections import deque

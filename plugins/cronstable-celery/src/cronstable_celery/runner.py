@@ -1,7 +1,5 @@
 """Runs a job as one Celery task. The handle is the task id."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Callable, Mapping

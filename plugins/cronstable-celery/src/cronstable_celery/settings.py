@@ -1,7 +1,5 @@
 """Parses a job's ``celery`` section, without importing Celery or the app and without reading secrets."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """The hook of the ``consul`` election backend. Its store is imported only when it is configured."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cronstable.api import Capability, ElectionBackend, hookimpl

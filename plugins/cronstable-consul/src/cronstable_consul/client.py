@@ -1,7 +1,5 @@
 """Transactions and blocking queries of Consul's HTTP API."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from email.utils import parsedate_to_datetime

@@ -1,7 +1,5 @@
 """Parses ``cluster.consul``."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import urlsplit
 

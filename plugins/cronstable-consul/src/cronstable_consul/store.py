@@ -1,7 +1,5 @@
 """Compare-and-swap on Consul's key-value store."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

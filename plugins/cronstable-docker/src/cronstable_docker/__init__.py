@@ -1,7 +1,5 @@
 """The hooks of the ``docker`` runner. Every command imports this module, so it does not import the client."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cronstable.api import CliCommand, RunnerBackend, hookimpl

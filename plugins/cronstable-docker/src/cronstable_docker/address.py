@@ -1,7 +1,5 @@
 """Derives an engine's address from a job's keys and Docker's variables."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Removes the containers of ended runs."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

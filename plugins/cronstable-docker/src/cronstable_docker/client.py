@@ -6,8 +6,6 @@ It uses aiohttp. docker-py would block a thread for each run. Docker sends each 
 httpx needs 30 times the CPU time for those.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping

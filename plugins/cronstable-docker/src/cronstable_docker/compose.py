@@ -3,8 +3,6 @@
 The Compose file cannot be read, so the evidence is Compose's labels, its way of naming, and what its containers use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 

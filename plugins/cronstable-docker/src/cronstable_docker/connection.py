@@ -3,8 +3,6 @@
 Docker sends each line of a log as an HTTP chunk. aiohttp decodes chunks in C, and httpx needs 75 microseconds for each.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping

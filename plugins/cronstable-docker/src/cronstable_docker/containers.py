@@ -1,7 +1,5 @@
 """Follows and ends a run that is a whole container."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Puts the ends of runs into words."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Runs a job in a running container, as an exec."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

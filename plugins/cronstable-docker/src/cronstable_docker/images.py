@@ -1,7 +1,5 @@
 """Pulls images, with the credentials in Docker's own configuration."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

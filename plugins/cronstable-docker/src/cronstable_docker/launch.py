@@ -1,7 +1,5 @@
 """Pulls the image of one attempt, creates its container and starts it at most once."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 

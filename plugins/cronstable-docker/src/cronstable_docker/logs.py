@@ -1,7 +1,5 @@
 """Copies a container's log to its run."""
 
-from __future__ import annotations
-
 import zlib
 from collections import defaultdict
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The parts of the Engine API's answers that the runner reads. The engines send null for many empty values."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads the stream in which the engine sends stdout and stderr."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Awaitable, Callable
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Finds out whether something other than the daemon has stopped a container. Its exit code 0 then proves nothing."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final

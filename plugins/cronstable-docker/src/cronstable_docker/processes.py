@@ -1,7 +1,5 @@
 """Finds and signals the processes of a run inside a running container. The Engine API cannot end an exec."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The ``Runner`` of the job key ``docker``."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final

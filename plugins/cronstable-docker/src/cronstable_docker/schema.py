@@ -1,7 +1,5 @@
 """The schema of the job key ``docker``. Keys that Compose has too are spelled as in Compose."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable.api import JsonSchema, build_tls_schema

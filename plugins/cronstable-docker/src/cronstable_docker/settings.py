@@ -1,7 +1,5 @@
 """Parses a job's ``docker`` section."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

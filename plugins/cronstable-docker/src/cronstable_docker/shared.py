@@ -1,7 +1,5 @@
 """The state that the runs of one daemon share, and the tasks that outlive a call of the host."""
 
-from __future__ import annotations
-
 import math
 import os
 import re

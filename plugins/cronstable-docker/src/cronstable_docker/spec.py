@@ -1,7 +1,5 @@
 """Names and describes the new container of one attempt."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

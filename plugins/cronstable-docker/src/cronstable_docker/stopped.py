@@ -1,7 +1,5 @@
 """Starts a container that exists and is stopped, as ``docker start`` does."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

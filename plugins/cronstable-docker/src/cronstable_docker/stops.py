@@ -1,7 +1,5 @@
 """The state of a run that is being ended."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Hooks of the ``etcd`` election backend and state store. Each is imported only when it is configured."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path

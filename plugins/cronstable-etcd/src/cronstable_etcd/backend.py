@@ -1,7 +1,5 @@
 """The ``etcd`` election backend: runs the host's lease driver on etcd, with its background checks."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ Each write is a transaction that checks the term, so a former holder cannot writ
 ``log-low`` is unchanged, so a trimmed number is never reused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """etcd transactions and leases. Every failure is raised as ``StoreUnavailable``."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Unfinished-runs entries. Each process has one key on its own etcd lease, because a release revokes the term's."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """HTTP access to etcd's JSON gateway: failover between members, authentication and error mapping."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """Finds and repairs inconsistent keys for ``cronstable state check``, such as those left by a partial restore."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Key names below ``state.etcd.prefix``. The plugin's DESIGN.md describes the layout."""
 
-from __future__ import annotations
-
 from typing import Final
 from urllib.parse import quote, unquote_to_bytes
 

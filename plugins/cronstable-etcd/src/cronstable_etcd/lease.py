@@ -1,7 +1,5 @@
 """A lease store on three etcd keys and one etcd lease. The plugin's DESIGN.md explains the keys."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ etcd hashes the password for each login, and goes on when the client hangs up. G
 a slow login ever slower.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """Measures how full etcd is and how fast it grows, and warns before it reaches its quota."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict, deque
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reboot marks: one immutable key per job set and job records that an ``@reboot`` job has run."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The keys of an election and the format of their values."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Final

@@ -1,7 +1,5 @@
 """Parses the ``cluster.etcd`` and ``state.etcd`` sections."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final

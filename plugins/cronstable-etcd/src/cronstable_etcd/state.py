@@ -1,7 +1,5 @@
 """The ``etcd`` state store: streams, documents and leases below one key prefix."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final

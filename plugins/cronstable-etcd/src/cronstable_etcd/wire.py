@@ -3,8 +3,6 @@
 The gateway writes 64-bit numbers as strings and bytes as base64. It omits fields that are zero, false or empty.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Mapping

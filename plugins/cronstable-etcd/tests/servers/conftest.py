@@ -1,7 +1,5 @@
 """Fixtures that start real etcd servers and build stores on them."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """The contracts of lease, @reboot marks and claim log, over the model and a real etcd; elections in virtual time."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import itertools

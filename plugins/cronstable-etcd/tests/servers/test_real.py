@@ -1,7 +1,5 @@
 """Real etcd servers: killed, paused, restarted, one and three, with authentication and with TLS."""
 
-from __future__ import annotations
-
 import base64
 import signal
 import ssl

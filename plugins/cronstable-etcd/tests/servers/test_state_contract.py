@@ -1,7 +1,5 @@
 """The contract of a state store and of its leases, over the model and real etcd with and without authentication."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 from collections.abc import AsyncIterator, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The keys ``after``, ``pool`` and ``pools``. Their rule is imported only when one of them is configured."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Builds the rule from a configuration."""
 
-from __future__ import annotations
-
 from cronstable.api import Json, Problem, RuleContext, Severity
 from cronstable_flow.checks import check_jobs
 from cronstable_flow.parents import read_parents

@@ -1,7 +1,5 @@
 """Refuses settings under which the order or a limit cannot be kept, and warns of likely mistakes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from cronstable.api import Capability, ClusterPolicy, Job, Problem, RuleContext, Severity

@@ -1,7 +1,5 @@
 """Orders jobs after their parents and finds cycles, in linear time and without recursion."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 

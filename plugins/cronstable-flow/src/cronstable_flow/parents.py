@@ -1,7 +1,5 @@
 """Reads and checks the key ``after``, and gives each job without a schedule the times of its parents."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from typing import Any, Final
 

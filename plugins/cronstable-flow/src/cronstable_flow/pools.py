@@ -1,7 +1,5 @@
 """Reads and checks the keys ``pools`` and ``pool``."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 

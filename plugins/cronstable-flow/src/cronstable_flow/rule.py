@@ -1,7 +1,5 @@
 """The admission rule: an attempt waits first for its parents, and then for a permit in its pool."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final

@@ -1,7 +1,5 @@
 """Names and lists for reasons and messages, of bounded length."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Collection, Sequence
 from typing import Final

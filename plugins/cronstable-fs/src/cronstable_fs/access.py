@@ -1,7 +1,5 @@
 """Runs blocking file operations in threads, with a timeout, lock polling and recovery from transient errors."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from functools import partial

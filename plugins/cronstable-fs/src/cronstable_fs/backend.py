@@ -1,7 +1,5 @@
 """The ``filesystem`` election backend: checks the mount, then runs the host's lease driver on a lease file."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The format of state files: the data, then one line of JSON with its checksum. ``jq`` can read such a file."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from typing import Final

@@ -3,8 +3,6 @@
 Files are created with ``link()``, so the file server decides which node gets a number, even if a lock was lost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import hashlib

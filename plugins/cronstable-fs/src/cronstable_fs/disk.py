@@ -1,7 +1,5 @@
 """Whole-file reads and writes that are safe on network mounts. They block and raise ``OSError``."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """File names and paths below ``cluster.filesystem.path``."""
 
-from __future__ import annotations
-
 import hashlib
 import os.path
 from typing import Final

@@ -1,7 +1,5 @@
 """A lease store on one small file and its lock. See the plugin's DESIGN.md."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ A restarting file server drops locks silently. A write therefore verifies the lo
 after its rename. Nothing is renamed after the caller's deadline.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Finds the mount of a directory, and judges its type and options."""
 
-from __future__ import annotations
-
 import os.path
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """Startup checks of a directory: locks, hard links, mount type and clock skew. The functions block."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

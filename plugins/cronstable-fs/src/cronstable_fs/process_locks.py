@@ -5,8 +5,6 @@ process ends, but not while it is slow or stopped. This works only on local file
 lists the safeguards. All methods block.
 """
 
-from __future__ import annotations
-
 import bisect
 import os.path
 import re

@@ -1,7 +1,5 @@
 """Reboot marks: one immutable file per job set and job records that an ``@reboot`` job has run."""
 
-from __future__ import annotations
-
 import json
 import os.path
 from typing import Final

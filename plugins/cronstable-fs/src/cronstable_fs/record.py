@@ -4,8 +4,6 @@ A minimal file has ``name``, ``holder``, ``fence`` and ``expiresAt``. A missing 
 The text goes through ``json`` because names may contain lone surrogates, which msgspec's parser rejects.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Parses the ``cluster.filesystem`` section."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import StrEnum
 from typing import Final

@@ -1,7 +1,5 @@
 """Idempotency keys: one file per shard. They have their own locks and threads, so they never delay the lease."""
 
-from __future__ import annotations
-
 import os.path
 from typing import TYPE_CHECKING, Final
 

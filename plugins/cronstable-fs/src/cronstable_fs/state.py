@@ -1,7 +1,5 @@
 """The ``filesystem`` state store. Every call runs in a worker thread and has a timeout."""
 
-from __future__ import annotations
-
 import errno
 import os.path
 import sys

@@ -1,7 +1,5 @@
 """State documents: one file each, replaced under a lock in the same way as a lease file."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

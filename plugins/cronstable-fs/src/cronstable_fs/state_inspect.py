@@ -1,7 +1,5 @@
 """Finds and repairs damaged or unknown files for ``cronstable state check``."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """File names and paths below ``state.path``."""
 
-from __future__ import annotations
-
 import os.path
 from typing import Final
 

@@ -5,8 +5,6 @@ written to the file ``low`` under the stream's lock. An append reads ``low`` aft
 used and dropped in the meantime. A listing cannot detect this: it is not atomic, and on NFS it may be stale.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math

@@ -1,7 +1,5 @@
 """The reserve of a state store: a file of a fixed size that is overwritten in place, which a full disk allows."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from typing import Final

@@ -1,7 +1,5 @@
 """Declares and parses the ``filesystem`` store's keys in the ``state`` section."""
 
-from __future__ import annotations
-
 from types import MappingProxyType
 from typing import Final
 

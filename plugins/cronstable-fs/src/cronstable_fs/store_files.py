@@ -1,7 +1,5 @@
 """The file system as a store needs it. On NFS, a read is never stale and takes no delegation. See DESIGN.md."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math

@@ -1,7 +1,5 @@
 """The hooks of the gossip plugin, which elects a leader peer to peer over mutual TLS."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The gossip election: polls peers, answers their requests and detects stalls, on behalf of a ``Node``."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final

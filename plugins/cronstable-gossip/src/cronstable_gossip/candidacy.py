@@ -4,8 +4,6 @@ Views differ in age, so two nodes can elect themselves at once. An elected node 
 all reachable peers again, and leads only if none is a candidate or leader. See the plugin's DESIGN.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Loads TLS contexts and expiry dates from PEM files. The functions block, so call them in a thread."""
 
-from __future__ import annotations
-
 import hashlib
 import ssl
 from pathlib import Path

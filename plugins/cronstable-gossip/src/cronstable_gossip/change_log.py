@@ -1,7 +1,5 @@
 """Logs changes in the cluster, once per change."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Iterable
 from typing import Final

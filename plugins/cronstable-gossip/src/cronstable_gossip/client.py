@@ -4,8 +4,6 @@
 closes an idle connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Derives agreement, quorum, the elected leader, job owners and conflicts from the peers' reports."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Final

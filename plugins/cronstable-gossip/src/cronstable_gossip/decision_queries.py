@@ -3,8 +3,6 @@
 Each request costs a TLS handshake. A query above the limits is refused, and not queued.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

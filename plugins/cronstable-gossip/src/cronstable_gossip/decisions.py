@@ -3,8 +3,6 @@
 Any invalid value rejects the whole response, because a partial list would mislead the reader.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime

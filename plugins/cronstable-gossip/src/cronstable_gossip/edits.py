@@ -1,7 +1,5 @@
 """Keeps the roles of the nodes as they are while an edit of the jobs reaches one node after another."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cronstable.api import Seconds

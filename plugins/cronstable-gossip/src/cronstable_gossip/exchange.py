@@ -1,7 +1,5 @@
 """Carries the host's messages about runs and their output between peers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

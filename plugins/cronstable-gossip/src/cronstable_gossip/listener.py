@@ -1,7 +1,5 @@
 """An aiohttp server with connection limits, whose certificates can be replaced while the port stays open."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

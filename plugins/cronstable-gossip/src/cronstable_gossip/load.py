@@ -1,7 +1,5 @@
 """Samples this node's CPU and memory usage, which its peers display."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 

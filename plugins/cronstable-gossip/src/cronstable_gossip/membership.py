@@ -3,8 +3,6 @@
 Times are in boot seconds, which keep counting during a suspend. Unix times are used only for display.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import OrderedDict
 from collections.abc import Collection, Mapping

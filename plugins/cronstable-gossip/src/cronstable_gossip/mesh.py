@@ -1,7 +1,5 @@
 """The observability mesh: gossip that only shares run summaries and node stats, while another backend elects."""
 
-from __future__ import annotations
-
 from types import MappingProxyType
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A node's knowledge of itself and its peers, and the rules by which a poll updates it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final

@@ -1,7 +1,5 @@
 """The gossip transport over mutual TLS: both sides of its HTTP routes, and certificate rotation."""
 
-from __future__ import annotations
-
 import gzip
 from asyncio.sslproto import SSLProtocol
 from collections.abc import Sequence

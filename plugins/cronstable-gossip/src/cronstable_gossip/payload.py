@@ -4,8 +4,6 @@ An invalid election field rejects the whole report, which makes the peer unreach
 display-only values are dropped individually. Unknown keys are ignored.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import sys

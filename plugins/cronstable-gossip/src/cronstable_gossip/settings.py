@@ -1,7 +1,5 @@
 """Parses and checks the gossip keys of ``cluster`` and ``cluster.observability``."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Builds this node's run summaries and the entries of ``GET /fleet``. Both are for display only."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from cronstable.api import EpochSeconds, Host, HostSnapshot, Json, RunRecord

@@ -1,7 +1,5 @@
 """The interface between the election and the network."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Hooks of the ``kubernetes`` election backend and the ``kubernetesJob`` runner. Each is imported only when used."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterable, Mapping, Sequence

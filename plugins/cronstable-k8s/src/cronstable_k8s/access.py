@@ -1,7 +1,5 @@
 """Loads the apiserver's address and credentials, and reloads them when their files rotate."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import tempfile

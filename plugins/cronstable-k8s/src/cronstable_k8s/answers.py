@@ -1,7 +1,5 @@
 """Reads the apiserver's error answers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

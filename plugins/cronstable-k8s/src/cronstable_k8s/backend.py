@@ -1,7 +1,5 @@
 """The ``kubernetes`` election backend: runs the host's lease driver on a Lease and reloads rotated credentials."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import anyio

@@ -3,8 +3,6 @@
 The numbers are not compressed, so damage to the records cannot cause a number to be reused.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from typing import Final

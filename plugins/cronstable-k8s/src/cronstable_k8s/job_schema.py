@@ -1,7 +1,5 @@
 """The schema of ``kubernetesJob``. ``jobs/manifests.py`` checks the Kubernetes objects."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable.api import JsonSchema

@@ -1,7 +1,5 @@
 """Parses the text of a kubeconfig into an apiserver address and credentials. It does no I/O."""
 
-from __future__ import annotations
-
 import base64
 import os.path
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """A client for one ``coordination.k8s.io/v1`` Lease: sends the requests and interprets the apiserver's answers."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping

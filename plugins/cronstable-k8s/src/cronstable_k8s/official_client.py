@@ -6,8 +6,6 @@ here instead. It also only logs the failure of a credential program, and keeps c
 So the transport builds a new client in both cases.
 """
 
-from __future__ import annotations
-
 import base64
 import importlib
 import importlib.util

@@ -4,8 +4,6 @@
 first, because nodes with different configurations share the Lease during a rollout.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Final

@@ -3,8 +3,6 @@
 The spec keeps its standard meaning for ``kubectl`` and client-go. All other data is stored in annotations.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping, Sequence

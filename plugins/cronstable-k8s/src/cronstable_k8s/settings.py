@@ -1,7 +1,5 @@
 """Parses the ``cluster.kubernetes`` section."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Stores the lease, claim log, handover notes and reboot marks in one Lease, updated by compare-and-swap."""
 
-from __future__ import annotations
-
 import base64
 import json
 import math

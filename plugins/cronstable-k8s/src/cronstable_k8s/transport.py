@@ -1,7 +1,5 @@
 """The transport interface for apiserver requests, and its implementation over the host's HTTP client."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

@@ -1,7 +1,5 @@
 """Starts a kube-apiserver and its etcd on loopback."""
 
-from __future__ import annotations
-
 import http.client
 import os
 import shutil

@@ -3,8 +3,6 @@
 ``make test-kubernetes`` provides one. Without it, tests marked ``kubernetes`` are deselected.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

@@ -1,7 +1,5 @@
 """The contracts of lease, @reboot marks and claim log, over the stand-in and a real apiserver; elections too."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import json

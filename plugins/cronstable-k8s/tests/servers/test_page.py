@@ -1,7 +1,5 @@
 """Checks that the stand-in and a real apiserver handle a Lease in the same way."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import AsyncIterator, Iterator

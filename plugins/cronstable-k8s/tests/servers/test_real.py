@@ -1,7 +1,5 @@
 """A real kube-apiserver: its roles, a restart, an etcd that hangs, watches; and Kubernetes' own client."""
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Awaitable, Callable, Iterator

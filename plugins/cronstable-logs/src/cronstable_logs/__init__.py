@@ -1,7 +1,5 @@
 """The hooks of the section ``logs``. Every command imports this module, so it does not import the store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from cronstable.api import Json, LogStoreBackend, Problem, Severity, hookimpl

@@ -5,8 +5,6 @@ the stem of each run. An object cannot grow, so an active run has parts: ``STEM.
 time of the log's first row. It keeps the parts of a daemon that adopts the run apart from the earlier ones.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The fsspec file system of a URL. Only this module calls fsspec, and it imports it in a thread."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

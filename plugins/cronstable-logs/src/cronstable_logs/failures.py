@@ -1,7 +1,5 @@
 """Describes failures without the text of a library's error, which may quote credentials."""
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """Logs in a local or mounted folder. Every call here blocks."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

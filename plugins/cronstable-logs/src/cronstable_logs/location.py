@@ -1,7 +1,5 @@
 """What a folder and a bucket have in common, and reading a log from either. Every call here blocks."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from typing import Final, Protocol

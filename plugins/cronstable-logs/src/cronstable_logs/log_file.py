@@ -1,7 +1,5 @@
 """Writes the file of one run. Every call here blocks, and none leaves a file open."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ A job has a folder. A run has a stem there, which sorts by time and holds the ru
 folder ``STEM.parts`` holds parts of a log that has not ended. ``STEM.earlier`` is a log that another daemon replaced.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The steps that a folder on NFS needs. They block, and do no harm on another file system."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

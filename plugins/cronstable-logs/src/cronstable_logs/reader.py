@@ -1,7 +1,5 @@
 """The reading half of ``LogStore``."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Removes old logs, by age and by total size. Every call here blocks."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Container, Iterator
 from typing import Final

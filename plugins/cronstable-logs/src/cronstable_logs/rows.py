@@ -4,8 +4,6 @@ A note has the stream ``cronstable`` and the number of the line before it. So th
 found by bisection.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The schema of the section ``logs``."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable.api import JsonSchema, build_secret_schema

@@ -1,7 +1,5 @@
 """Parses the section ``logs``."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Shares a limit fairly."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 

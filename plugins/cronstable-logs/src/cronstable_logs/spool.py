@@ -4,8 +4,6 @@ Each daemon locks a numbered folder of its own, so several may run on one machin
 folders that no daemon has locked.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import hashlib

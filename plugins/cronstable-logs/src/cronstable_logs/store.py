@@ -1,7 +1,5 @@
 """Builds the log store from its parts."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Checks regularly that a location can be written, and removes its old logs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from typing import Final

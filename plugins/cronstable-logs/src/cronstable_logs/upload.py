@@ -1,7 +1,5 @@
 """Copies one log from the spool to the bucket. Every call here blocks."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Decides when each log in the spool is uploaded."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

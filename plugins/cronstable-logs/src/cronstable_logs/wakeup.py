@@ -1,7 +1,5 @@
 """An event that can be set many times."""
 
-from __future__ import annotations
-
 import math
 
 import anyio

@@ -1,7 +1,5 @@
 """Buffers the lines of all runs, and saves them with one task and one thread."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Sequence

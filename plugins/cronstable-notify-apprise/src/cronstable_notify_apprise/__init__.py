@@ -1,7 +1,5 @@
 """The hook of the ``apprise`` reporter. Apprise is imported only if a section uses it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from pathlib import Path

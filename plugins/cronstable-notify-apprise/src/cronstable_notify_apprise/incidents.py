@@ -1,7 +1,5 @@
 """Gives each job and each problem of a node its own incident in a paging service. Only its recovery closes it."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass

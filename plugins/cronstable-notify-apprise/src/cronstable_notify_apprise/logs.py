@@ -1,7 +1,5 @@
 """Keeps the log records of Apprise and its clients out of the log, because they quote URLs and answers."""
 
-from __future__ import annotations
-
 import logging
 import re
 import sys

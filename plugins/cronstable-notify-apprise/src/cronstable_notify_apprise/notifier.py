@@ -1,7 +1,5 @@
 """Sends messages to the URLs of a secret. The host handles retries, ordering and counting for each URL."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping, Sequence
 from functools import partial

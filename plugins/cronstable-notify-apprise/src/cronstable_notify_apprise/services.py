@@ -1,7 +1,5 @@
 """The blocking calls into Apprise. No error of this module quotes any part of a URL."""
 
-from __future__ import annotations
-
 import re
 import traceback
 from contextlib import suppress

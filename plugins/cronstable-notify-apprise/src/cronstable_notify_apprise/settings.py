@@ -1,7 +1,5 @@
 """Parses the ``apprise`` section. Files and variables are not read until a message is sent."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import lru_cache
 

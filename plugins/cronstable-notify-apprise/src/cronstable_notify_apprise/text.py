@@ -1,7 +1,5 @@
 """Turns a report into text that fits a service, mentions nobody and contains no active markup."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """The hook of the ``webhook`` reporter. The sending code is imported for the first message."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Renders request bodies from sandboxed templates, escaping values for JSON."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

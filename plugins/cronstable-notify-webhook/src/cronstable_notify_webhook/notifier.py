@@ -1,7 +1,5 @@
 """Sends each message as one HTTP request. The host handles retries, ordering and the overall timeout."""
 
-from __future__ import annotations
-
 import hmac
 import os
 import re

@@ -1,7 +1,5 @@
 """Parses the ``webhook`` section. Secrets are not read until a message is sent."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

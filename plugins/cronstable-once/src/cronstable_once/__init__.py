@@ -1,7 +1,5 @@
 """Runs a job once across servers, without a daemon: the command ``cronstable once``, and ``Once`` for Python."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from importlib import import_module
 from typing import TYPE_CHECKING

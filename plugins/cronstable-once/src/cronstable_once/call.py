@@ -1,7 +1,5 @@
 """Runs a claim in a thread with its own event loop, so that it is renewed whatever the caller's thread does."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """The process that makes a call, and the record that it leaves if it is refused."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable

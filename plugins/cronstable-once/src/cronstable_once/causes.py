@@ -1,7 +1,5 @@
 """Guesses why a call does not match its schedule, and says what to write instead."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import UTC

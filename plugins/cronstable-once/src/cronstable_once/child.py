@@ -3,8 +3,6 @@
 The command stays in the caller's process group, and so keeps the terminal and job control.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

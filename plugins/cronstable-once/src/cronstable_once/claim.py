@@ -1,7 +1,5 @@
 """Carries out one call: claims the occurrence, takes the lease, renews the record and stores the result."""
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import math

@@ -1,7 +1,5 @@
 """``cronstable once``: runs a command on one server per scheduled time, or lists the records."""
 
-from __future__ import annotations
-
 import atexit
 import gc
 import logging

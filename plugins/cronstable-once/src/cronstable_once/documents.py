@@ -1,7 +1,5 @@
 """Reads and changes documents in the state store, with timeouts and retries."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, suppress

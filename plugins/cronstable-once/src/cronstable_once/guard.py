@@ -1,7 +1,5 @@
 """``Once``: the decorator and context manager for Python programs."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect

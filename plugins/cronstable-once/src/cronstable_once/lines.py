@@ -1,7 +1,5 @@
 """Tells the several lines of one job from servers that disagree about its one line."""
 
-from __future__ import annotations
-
 import math
 import os
 from datetime import datetime, timedelta

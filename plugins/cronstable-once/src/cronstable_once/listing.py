@@ -1,7 +1,5 @@
 """Lists the stored occurrences and refusals of jobs, and the scheduled times that no server has called for."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby, islice, takewhile

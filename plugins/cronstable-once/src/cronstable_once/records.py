@@ -5,8 +5,6 @@ time that it has dropped. So one compare-and-swap claims a time, and a dropped t
 ``Refusals`` are apart from the shards, so that they claim nothing and push out no record.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 from urllib.parse import unquote

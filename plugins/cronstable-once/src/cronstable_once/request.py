@@ -1,7 +1,5 @@
 """Checks the arguments of a call, which are the same for the command and for Python."""
 
-from __future__ import annotations
-
 import math
 import os
 import unicodedata

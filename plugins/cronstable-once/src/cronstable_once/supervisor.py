@@ -1,7 +1,5 @@
 """Forwards signals to the running command. If the command is ended, it also ends every process below it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

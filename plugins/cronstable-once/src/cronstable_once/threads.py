@@ -4,8 +4,6 @@ They are threads of the system even if gevent has patched the process. The event
 running in all other greenlets, where Django then refuses queries. A busy greenlet would also stop the renewals.
 """
 
-from __future__ import annotations
-
 import _thread
 import asyncio
 import os

@@ -1,7 +1,5 @@
 """Decides which scheduled time a call stands for."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from datetime import UTC, datetime, tzinfo

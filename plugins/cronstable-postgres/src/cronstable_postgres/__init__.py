@@ -1,7 +1,5 @@
 """Hooks of the ``postgres`` election backend and state store. psycopg is imported only when it is needed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cronstable.api import Capability, CliCommand, ElectionBackend, StateStoreBackend, hookimpl

@@ -1,7 +1,5 @@
 """The ``cronstable postgres`` command."""
 
-from __future__ import annotations
-
 import click
 
 from cronstable_postgres.layout import IDENTIFIER_RULE, VERSION, is_identifier, render_grants, render_tables

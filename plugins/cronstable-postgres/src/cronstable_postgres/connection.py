@@ -1,7 +1,5 @@
 """Opens a connection, checks the server and its tables, and runs single statements."""
 
-from __future__ import annotations
-
 import os
 import select
 import ssl

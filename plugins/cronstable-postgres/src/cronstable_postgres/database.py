@@ -3,8 +3,6 @@
 psycopg_pool does not fit here. It connects in the background, so a caller sees a timeout instead of the reason.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 import anyio

@@ -1,7 +1,5 @@
 """The ``postgres`` election backend: compare-and-swap on the rows of one table."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, cast

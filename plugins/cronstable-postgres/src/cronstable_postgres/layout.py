@@ -1,7 +1,5 @@
 """The tables, their version, and the SQL that creates them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

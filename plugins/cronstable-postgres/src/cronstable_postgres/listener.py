@@ -1,7 +1,5 @@
 """Waits for notifications on a connection of its own."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

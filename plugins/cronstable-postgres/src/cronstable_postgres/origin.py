@@ -5,8 +5,6 @@ server. A recovery from the WAL archive and the promotion of a standby begin a n
 changes nothing, so only the node's file reveals that.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The JSON Schemas of ``cluster.postgres`` and ``state.postgres``."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable.api import JsonSchema, build_secret_schema, build_tls_schema

@@ -4,8 +4,6 @@ An append keeps its stream in order without this. A node of 2.8 relies on the se
 is emptied and then filled again.
 """
 
-from __future__ import annotations
-
 import math
 from typing import TYPE_CHECKING, Final
 

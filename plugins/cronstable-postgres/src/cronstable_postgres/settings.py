@@ -1,7 +1,5 @@
 """Parses ``cluster.postgres`` and ``state.postgres``. No message quotes the URL."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, cast
 

@@ -1,7 +1,5 @@
 """The ``postgres`` state store. Each read or write is one statement."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Decides whether a new connection may use the tables, and whether it may create them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary

@@ -1,7 +1,5 @@
 """Finds the mistakes in a connection URL. No message quotes a value or a possible part of a password."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from difflib import get_close_matches

@@ -1,7 +1,5 @@
 """The hooks of the ``redis`` election backend and state store. redis-py is imported only when it is needed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from cronstable.api import (

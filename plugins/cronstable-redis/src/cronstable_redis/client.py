@@ -1,7 +1,5 @@
 """Sends commands to the primary that holds one key slot, without resending a write that may have run."""
 
-from __future__ import annotations
-
 import math
 import re
 from contextlib import suppress

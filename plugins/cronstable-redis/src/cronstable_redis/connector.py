@@ -5,8 +5,6 @@ take no TLS context, so this module and ``tls.py`` set public attributes of its 
 version before you raise the bound.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The schemas of ``cluster.redis`` and ``state.redis``."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable.api import JsonSchema, build_secret_schema, build_tls_schema

@@ -1,7 +1,5 @@
 """Checks a server's settings and explains its errors, for both the election and the state store."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final

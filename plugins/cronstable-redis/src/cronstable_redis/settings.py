@@ -1,7 +1,5 @@
 """Parses ``cluster.redis`` and ``state.redis``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The ``redis`` state store. Each write is one script, and ``state_scripts`` describes the layout."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager

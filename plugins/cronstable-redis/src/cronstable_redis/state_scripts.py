@@ -11,8 +11,6 @@ Each script gets these keys, which share one slot and never expire:
 Each name is in two keys, so a script notices when Redis has dropped one of them. It notes that in ``lost``.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 VERSION: Final = 1

@@ -1,7 +1,5 @@
 """Compare-and-swap on one Redis hash. Redis evicts whole keys, so it cannot drop claims and keep their lease."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Gives redis-py's connections a TLS context that follows rotated files and verifies the right name."""
 
-from __future__ import annotations
-
 import ipaddress
 import ssl
 from typing import TYPE_CHECKING, Any

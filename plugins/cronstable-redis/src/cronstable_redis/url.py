@@ -1,7 +1,5 @@
 """Parses the URL, including redis-py's options. No message quotes a value, which may be a password."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final

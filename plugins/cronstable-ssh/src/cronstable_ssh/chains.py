@@ -1,7 +1,5 @@
 """Warns of a parent and a child that seem to run on the same host, but need not."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from cronstable.api import Job, Problem, RuleContext, Severity

@@ -1,7 +1,5 @@
 """One process of OpenSSH's client, with a shell at its other end."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

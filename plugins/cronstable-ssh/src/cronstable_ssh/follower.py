@@ -1,7 +1,5 @@
 """Watches a run and fetches its output in pieces. The result thus waits for one piece at most."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Logs in for all runs of a daemon, and keeps below the number of logins at which sshd drops new ones."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import os

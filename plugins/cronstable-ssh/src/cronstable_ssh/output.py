@@ -1,7 +1,5 @@
 """Decides which part of a stream to fetch next, and marks what is missing from it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

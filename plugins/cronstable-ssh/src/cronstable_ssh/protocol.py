@@ -1,7 +1,5 @@
 """The handle of a run, the requests that ``target.sh`` executes, and the status that it sends."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Starts a run on the first host that takes it, and follows, finds and cancels it there."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

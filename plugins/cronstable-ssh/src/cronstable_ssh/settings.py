@@ -1,7 +1,5 @@
 """The schema of a job's ``ssh`` section, and its parser."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The hook of ``cronstable import systemd``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cronstable.api import CliCommand, hookimpl

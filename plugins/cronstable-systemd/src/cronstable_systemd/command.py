@@ -1,7 +1,5 @@
 """The command line of the importer."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Container, Sequence
 from functools import cache, partial

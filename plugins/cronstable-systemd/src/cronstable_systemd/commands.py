@@ -1,7 +1,5 @@
 """Converts the ``Exec`` lines of a service to one command. systemd.service(5) defines them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Container, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Turns a timer's random delay into ``H`` in the columns of its time."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Reads an ``EnvironmentFile`` as systemd.exec(5) defines it, and names the lines that ``env_file`` reads otherwise."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final

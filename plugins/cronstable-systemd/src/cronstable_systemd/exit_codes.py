@@ -1,7 +1,5 @@
 """Reads ``SuccessExitStatus``. systemd.exec(5) has the names of the exit codes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cronstable_systemd.units import Unit

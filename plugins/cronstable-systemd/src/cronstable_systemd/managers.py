@@ -1,7 +1,5 @@
 """Finds the service manager that a folder of units belongs to: its other folders, its user and its enabled timers."""
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

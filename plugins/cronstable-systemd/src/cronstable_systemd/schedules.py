@@ -1,7 +1,5 @@
 """Converts the triggers of a timer to a schedule."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from dataclasses import replace

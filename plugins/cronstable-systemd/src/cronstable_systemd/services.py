@@ -1,7 +1,5 @@
 """Converts a timer and its service to a job, and names each setting that is lost."""
 
-from __future__ import annotations
-
 import glob
 import math
 import os

@@ -1,7 +1,5 @@
 """Reads a unit with its drop-ins. systemd.unit(5) and systemd.syntax(7) define the format."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Parses systemd's values: specifiers, quoted words, booleans and time spans."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Final

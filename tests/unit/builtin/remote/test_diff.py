@@ -1,7 +1,5 @@
 """Comparing the jobs of a node with those of a configuration."""
 
-from __future__ import annotations
-
 import os
 from datetime import date
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Jobs with various policies, scheduled often enough to exercise a cluster in a few simulated minutes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from datetime import UTC

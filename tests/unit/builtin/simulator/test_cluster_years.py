@@ -3,8 +3,6 @@
 ``CRONSTABLE_SIM_YEARS`` sets the number of years. ``make years`` runs ten.
 """
 
-from __future__ import annotations
-
 import json
 import os
 

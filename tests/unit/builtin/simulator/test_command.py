@@ -1,7 +1,5 @@
 """The output and exit codes of ``cronstable simulate``."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

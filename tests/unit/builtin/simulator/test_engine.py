@@ -1,7 +1,5 @@
 """The event heap, its fibers and the clocks of its nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The daemon's rules keep their invariants under every kind of fault."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """A killed process does nothing more."""
 
-from __future__ import annotations
-
 from cronstable.testing.sim import Setup
 from cronstable_builtin.simulator.engine import Sleep, Steps
 from cronstable_builtin.simulator.node import DaemonProcess

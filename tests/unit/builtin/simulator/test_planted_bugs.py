@@ -1,7 +1,5 @@
 """The simulator finds every planted protocol bug."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

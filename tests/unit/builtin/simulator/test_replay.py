@@ -1,7 +1,5 @@
 """The same seed gives the same log, and a violation shrinks to the faults that cause it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

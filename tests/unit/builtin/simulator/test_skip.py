@@ -1,7 +1,5 @@
 """Skipping idle time changes no later event."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC

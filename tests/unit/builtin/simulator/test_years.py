@@ -1,7 +1,5 @@
 """Months of simulation add up to years, in one process or in several."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

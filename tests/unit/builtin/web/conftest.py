@@ -1,7 +1,5 @@
 """Fixtures: a fake host that records commands, and an HTTP client that sends raw requests."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """The responses of the query endpoints, tested over real connections."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -1,7 +1,5 @@
 """Parsing the ``web`` section and reporting its errors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

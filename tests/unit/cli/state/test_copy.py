@@ -1,7 +1,5 @@
 """Concurrency and failures while copying a store."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable
 

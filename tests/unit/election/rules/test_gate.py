@@ -1,7 +1,5 @@
 """Tests the cluster gate's decision table and the evidence in its decisions."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Property tests of several lease state machines with lost and late requests, frozen nodes and wrong clocks."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Callable

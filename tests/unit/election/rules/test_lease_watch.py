@@ -1,7 +1,5 @@
 """Tests when a follower cancels a watch on the lease."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from cronstable.election.rules.lease import step

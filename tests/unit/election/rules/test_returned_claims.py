@@ -1,7 +1,5 @@
 """Tests which term inherits the run ids that a release returns."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.election.rules.lease_state import Acquire, Answered, Event, Observe, Renew, Request, RequestFailed

@@ -5,8 +5,6 @@ resulting status. The wall clock equals the boot time until a line such as ``wal
 ``RULE.CASE.txt`` test a rule of cronstable/election/README.md.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Tests splitting, decoding and limiting captured output."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

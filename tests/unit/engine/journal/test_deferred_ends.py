@@ -1,7 +1,5 @@
 """Tests the callbacks that are deferred while a burst of runs starts."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import anyio

@@ -1,7 +1,5 @@
 """Tests the event bus and the buffer of recent output."""
 
-from __future__ import annotations
-
 import logging
 
 import anyio

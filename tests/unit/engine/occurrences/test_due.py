@@ -1,7 +1,5 @@
 """The queue of due occurrences: order, replay, clock jumps and reloads."""
 
-from __future__ import annotations
-
 from datetime import UTC
 
 import pytest

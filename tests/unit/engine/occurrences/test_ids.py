@@ -1,7 +1,5 @@
 """The environment variables that identify a run's occurrence."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import datetime
 from zoneinfo import ZoneInfo

@@ -1,7 +1,5 @@
 """Tests the metrics collector."""
 
-from __future__ import annotations
-
 import math
 from types import SimpleNamespace
 

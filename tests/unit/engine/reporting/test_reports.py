@@ -1,7 +1,5 @@
 """Tests the routing, ordering, limits and retries of reports."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Tests the life cycle of one run with a fake spawner, on virtual time."""
 
-from __future__ import annotations
-
 import logging
 import signal
 from collections.abc import Awaitable, Callable, Coroutine

@@ -1,7 +1,5 @@
 """Tests how long a job waits for a slow reader of the daemon's stdout."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Tests the state client's queue, timeouts and outage handling, on virtual time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import anyio

@@ -1,7 +1,5 @@
 """Tests state store leases used as locks."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A state client over a store that can fail."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ The parser of ``icalendar`` is used only for single lines. For whole files it gi
 lines, and keeps the first definition of each time zone for the life of the process.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

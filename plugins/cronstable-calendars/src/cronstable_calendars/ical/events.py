@@ -1,7 +1,5 @@
 """Reads the VEVENT components of a calendar."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from typing import Final

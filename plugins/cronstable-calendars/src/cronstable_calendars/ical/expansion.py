@@ -1,7 +1,5 @@
 """Turns events into exclusions. It decides which events count, and how far endless ones are repeated."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from datetime import UTC, date, datetime, timedelta

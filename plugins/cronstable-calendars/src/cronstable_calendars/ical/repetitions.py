@@ -4,8 +4,6 @@ The library gets only wall-clock times of the event's zone. With zones, it would
 local time, and end a rule whose UNTIL is a date one day early.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import date, datetime, timedelta
 from typing import Any, Final

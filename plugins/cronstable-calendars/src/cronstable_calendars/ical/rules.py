@@ -1,7 +1,5 @@
 """Checks recurrence rules, so that expanding them later can neither fail nor take long."""
 
-from __future__ import annotations
-
 import calendar
 import math
 import re

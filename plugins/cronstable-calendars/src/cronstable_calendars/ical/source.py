@@ -1,7 +1,5 @@
 """The source ``ical``: the events of an iCalendar file."""
 
-from __future__ import annotations
-
 import errno
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """Parses the values of content lines."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import UTC, date, datetime, timedelta

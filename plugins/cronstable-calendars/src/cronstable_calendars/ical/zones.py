@@ -1,7 +1,5 @@
 """Finds the time zones that the events of one calendar name."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, tzinfo
 from io import StringIO
 from typing import Final

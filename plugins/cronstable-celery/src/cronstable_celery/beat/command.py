@@ -1,7 +1,5 @@
 """``cronstable import celery-beat``."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Converts an entry of ``beat_schedule`` to a job."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final

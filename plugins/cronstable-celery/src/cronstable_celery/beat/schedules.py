@@ -1,7 +1,5 @@
 """Converts Celery's schedules to the keys `schedule` and `timezone`."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from typing import Any, Final

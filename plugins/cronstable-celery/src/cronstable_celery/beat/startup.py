@@ -1,7 +1,5 @@
 """Starts beat in memory, to learn what ``beat_init`` handlers and beat itself add. Nothing is published."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Mapping
 from contextlib import suppress

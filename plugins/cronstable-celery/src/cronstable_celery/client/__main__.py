@@ -1,7 +1,5 @@
 """Answers the daemon's requests on standard input and output, in one thread, until the daemon is gone."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Loads a Celery app as ``celery beat`` does, or builds one from URLs."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import sys

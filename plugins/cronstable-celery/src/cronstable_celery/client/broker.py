@@ -1,7 +1,5 @@
 """The connection to an app's broker, with timeouts, publisher confirms and no repeated commands."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Puts errors into words that hold no secret. The texts of Celery and its drivers may quote a URL."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -4,8 +4,6 @@ A firewall forgets an idle connection, and the next publish would then hang. Cel
 a result backend can use any driver, such as that of Django's database. This module therefore works on the sockets.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads and writes the records of an app's result backend."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Mapping

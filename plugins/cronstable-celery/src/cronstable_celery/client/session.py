@@ -1,7 +1,5 @@
 """Executes the daemon's requests with Celery's client."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """TLS options that verify the server. By default, Celery checks no Redis certificate and no AMQP host name."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 from typing import Any

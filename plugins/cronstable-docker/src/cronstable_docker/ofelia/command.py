@@ -1,7 +1,5 @@
 """The command line of the importer."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final

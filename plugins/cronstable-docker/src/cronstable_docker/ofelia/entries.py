@@ -1,7 +1,5 @@
 """The jobs of ofelia, as both of its formats define them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Reads ofelia's INI file, which has the syntax of Git's configuration."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

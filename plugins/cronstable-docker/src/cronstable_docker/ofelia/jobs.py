@@ -1,7 +1,5 @@
 """Converts one of ofelia's jobs."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from cronstable.api import InvalidSettings, is_printable, is_secret_variable

@@ -1,7 +1,5 @@
 """Reads ofelia's labels in a Compose file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Final

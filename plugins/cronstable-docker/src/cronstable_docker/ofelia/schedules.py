@@ -1,7 +1,5 @@
 """Converts ofelia's schedules."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC
 from fractions import Fraction

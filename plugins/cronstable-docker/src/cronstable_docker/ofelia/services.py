@@ -1,7 +1,5 @@
 """Decides which labels ofelia acts on. These are the rules of ofelia 0.3."""
 
-from __future__ import annotations
-
 import re
 
 from msgspec import Struct

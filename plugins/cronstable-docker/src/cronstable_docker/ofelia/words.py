@@ -1,7 +1,5 @@
 """Splits a command as ofelia does, and translates Compose's variables."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

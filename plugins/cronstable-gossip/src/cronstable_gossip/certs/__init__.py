@@ -1,7 +1,5 @@
 """The ``cronstable certs`` command, which creates a CA, and issues and renews the certificates of nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A CA and its certificates in a directory, made with the program ``openssl``."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import os

@@ -1,7 +1,5 @@
 """Parses and checks the nodes that ``cronstable certs`` is given, and formats their ``cluster`` section."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """The command line of the importer."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import BinaryIO, Final
 

@@ -1,7 +1,5 @@
 """Converts one CronJob into a job."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import UTC

@@ -1,7 +1,5 @@
 """Translates the cron dialect of Kubernetes into a schedule with the same times."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC
 from decimal import Decimal

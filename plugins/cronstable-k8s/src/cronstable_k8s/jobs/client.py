@@ -1,7 +1,5 @@
 """Sends the runner's requests to one apiserver, and limits how many are in flight."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

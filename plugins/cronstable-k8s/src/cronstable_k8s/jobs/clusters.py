@@ -1,7 +1,5 @@
 """Connects to the clusters that jobs name. No connection pool is shared with the election's lease renewals."""
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import AsyncIterator

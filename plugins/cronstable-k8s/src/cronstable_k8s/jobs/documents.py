@@ -1,7 +1,5 @@
 """Parses YAML or JSON with Kubernetes objects. It accepts what kubectl or the configuration loader accepts."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Follows one Job to its end: copies its logs, and stops it if its pod cannot start."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final

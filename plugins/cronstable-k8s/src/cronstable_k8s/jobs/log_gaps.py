@@ -4,8 +4,6 @@ The kubelet rotates a large log, and serves only the newest file. A stream that 
 loses nothing. Lines are lost if no stream is open at the rotation, or if it falls behind by a whole file.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Picks the new lines out of the answers to requests for a log, which overlap. Each line begins with its time."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

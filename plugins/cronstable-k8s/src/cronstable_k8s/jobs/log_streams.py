@@ -1,7 +1,5 @@
 """Streams logs with aiohttp. The apiserver sends them in small chunks, for which httpx needs twice the CPU time."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping

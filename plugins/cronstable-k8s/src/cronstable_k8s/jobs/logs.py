@@ -1,7 +1,5 @@
 """Copies a container's log to a run's output, and continues after a broken stream."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress

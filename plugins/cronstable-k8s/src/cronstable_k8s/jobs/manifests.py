@@ -1,7 +1,5 @@
 """Extracts a Job from a user's manifest. It checks the parts that the runner reads; the apiserver checks the rest."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Any, Final, Literal, NoReturn
 

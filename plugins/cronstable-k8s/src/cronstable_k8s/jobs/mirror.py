@@ -1,7 +1,5 @@
 """Keeps a copy of the runner's Jobs or pods in one namespace, with one watch for all runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -1,7 +1,5 @@
 """The operations on one namespace, and the state that its runs share."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """The parts of Jobs, pods and events that the runner reads. Decoding drops the rest, which keeps the caches small."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Final
 

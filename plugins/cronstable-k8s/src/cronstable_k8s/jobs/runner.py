@@ -1,7 +1,5 @@
 """Runs a job as a Kubernetes Job. A handle is ``namespace/name``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

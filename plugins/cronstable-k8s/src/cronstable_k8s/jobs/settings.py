@@ -1,7 +1,5 @@
 """Parses a job's ``kubernetesJob`` section into the template of its Jobs."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping

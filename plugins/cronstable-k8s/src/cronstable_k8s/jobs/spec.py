@@ -1,7 +1,5 @@
 """Names and builds the Job of one attempt."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

@@ -1,7 +1,5 @@
 """Decides from a Job and its pods whether a run has ended or is stuck, and says why in plain words."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The limits of ``sla`` one by one."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable_builtin.monitors.rules.lateness import Breach, Check, SlaFacts, find_breaches, read_limits

@@ -1,7 +1,5 @@
 """Cached bodies are complete, current, and sent only to callers with access."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 from typing import Any

@@ -1,7 +1,5 @@
 """The example alerts and the Grafana dashboard query only metrics that exist."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

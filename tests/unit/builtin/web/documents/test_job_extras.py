@@ -1,7 +1,5 @@
 """The optional fields of a job entry: retries, SLA, queue and resources."""
 
-from __future__ import annotations
-
 import dataclasses
 from datetime import UTC
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """The endpoints for node load, trends and the state store."""
 
-from __future__ import annotations
-
 import os
 from types import MappingProxyType
 from typing import Any

@@ -1,7 +1,5 @@
 """The /schedule endpoints and the calendars."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, date
 from typing import Any

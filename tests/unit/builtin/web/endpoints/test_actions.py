@@ -1,7 +1,5 @@
 """Pausing and resuming over HTTP, and the list of recent runs."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Serving the dashboard's files: public, complete, and with a strict security policy."""
 
-from __future__ import annotations
-
 import json
 import re
 from html.parser import HTMLParser

@@ -1,7 +1,5 @@
 """GET /jobs/{name}/decisions, and the fields that identify a run in the history."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from types import MappingProxyType
 from typing import Any

@@ -1,7 +1,5 @@
 """Job definitions: secrets are masked, and only the control scope gets seals."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

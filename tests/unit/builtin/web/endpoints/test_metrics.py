@@ -1,7 +1,5 @@
 """GET /metrics, checked with the parsers of prometheus-client."""
 
-from __future__ import annotations
-
 import gzip
 import logging
 from pathlib import Path

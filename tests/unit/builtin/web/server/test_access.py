@@ -1,7 +1,5 @@
 """Access control (tokens, scopes, origins) and limits on clients."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

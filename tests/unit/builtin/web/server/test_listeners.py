@@ -1,7 +1,5 @@
 """Listeners: the connection limit, busy ports, stale sockets and certificate rotation."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

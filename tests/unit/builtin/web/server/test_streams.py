@@ -1,7 +1,5 @@
 """Log and event streams: resuming, limits and shutdown."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import AsyncIterator, Callable

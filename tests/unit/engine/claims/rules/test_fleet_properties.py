@@ -4,8 +4,6 @@ Appends are linearisable and tied to the term. Reads and listings may be stale, 
 fences must grow, and an old term must not append. Once the faults stop, every occurrence must be decided.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections import Counter

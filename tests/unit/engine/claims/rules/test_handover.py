@@ -1,7 +1,5 @@
 """Tests how often a leader reads the handover notes."""
 
-from __future__ import annotations
-
 import itertools
 
 from cronstable.engine.claims.rules.handover import ACTIVE_NOTE_INTERVAL, NOTE_POLL_INTERVAL, Handover

@@ -1,7 +1,5 @@
 """Tests the encoding and ageing of handover notes."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

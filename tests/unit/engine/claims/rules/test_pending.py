@@ -1,7 +1,5 @@
 """Tests the final check before a spawn, and unclaimed PreferLeader starts during a store outage."""
 
-from __future__ import annotations
-
 from datetime import UTC
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Tests the encoding of claim records and their effect on the ledger."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Tests which occurrences the sweep starts and skips. engine/claims/README.md defines the rules in the test names."""
 
-from __future__ import annotations
-
 from datetime import UTC
 from types import MappingProxyType
 

@@ -16,8 +16,6 @@ holder. The events are:
 - ``hide``: toggle an empty listing. ``forget``: make all nodes forget the lease's fence.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass, field

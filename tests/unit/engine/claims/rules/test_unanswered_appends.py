@@ -1,7 +1,5 @@
 """Tests the resend rule of engine/claims/README.md when the log is full."""
 
-from __future__ import annotations
-
 from cronstable.engine.claims.rules.log import LATE_WRITE_LIMIT, return_claims, step
 from cronstable.engine.claims.rules.types import (
     Append,

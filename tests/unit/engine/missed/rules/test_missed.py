@@ -1,7 +1,5 @@
 """The selection of missed runs from schedules, pauses and checkpoints."""
 
-from __future__ import annotations
-
 from datetime import UTC
 from types import MappingProxyType
 from typing import Any

@@ -4,8 +4,6 @@ The model has no election, so only the records and the lock prevent a double sta
 answers and late writes.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Retry delays, and the retry sequence under every order of events."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Retry records: their stored form, and the decisions at startup and during a scan."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

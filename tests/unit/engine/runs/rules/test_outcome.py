@@ -1,7 +1,5 @@
 """The ``failsWhen`` rules."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.engine.runs.rules.outcome import describe_timeout, find_fail_reason

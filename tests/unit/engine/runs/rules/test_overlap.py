@@ -1,7 +1,5 @@
 """concurrencyPolicy, by table."""
 
-from __future__ import annotations
-
 import pytest
 
 from cronstable.engine.runs.rules.overlap import (

@@ -1,7 +1,5 @@
 """An @reboot job runs once per host and boot of the machine or container."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

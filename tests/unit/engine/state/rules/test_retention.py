@@ -1,7 +1,5 @@
 """When the records of a removed job may be deleted."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Slots: acquiring, waiting, renewing, and mutual exclusion."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass, field, replace
 from random import Random
