@@ -1,31 +1,298 @@
 """The public API for plugins: hooks, descriptors, protocols, values, events and errors.
 
-The names are listed in ``api.pyi`` and versioned by ``API_VERSION``. Each is imported on first use, because every
-command loads the hooks of all plugins, and a hook needs only a descriptor or two.
+The names are versioned by ``API_VERSION``. Each is imported on first use, because every command loads the hooks of all
+plugins, and a hook needs only a descriptor or two.
 """
 
-import ast
-from importlib import import_module
-from pathlib import Path
+lazy from cronstable.config.config_text import format_config as format_config
+lazy from cronstable.config.zones import find_local_zone as find_local_zone
+lazy from cronstable.config.zones import find_zone as find_zone
+lazy from cronstable.configured_store import ConfiguredStore as ConfiguredStore
+lazy from cronstable.cron.describe import describe as describe
+lazy from cronstable.cron.exclusions import Exclusion as Exclusion
+lazy from cronstable.cron.exclusions import NamedCalendar as NamedCalendar
+lazy from cronstable.cron.expression import Schedule as Schedule
+lazy from cronstable.cron.expression import ScheduleError as ScheduleError
+lazy from cronstable.cron.forms import parse_schedule as parse_schedule
+lazy from cronstable.cron.forms import parse_schedule_text as parse_schedule_text
+lazy from cronstable.cron.lengths import parse_seconds as parse_seconds
+lazy from cronstable.judging import make_judge as make_judge
+lazy from cronstable.messages.delivery import check_delivery as check_delivery
+lazy from cronstable.messages.retry_after import parse_retry_after as parse_retry_after
+lazy from cronstable.messages.variables import shorten_group as shorten_group
+lazy from cronstable.messages.variables import template_variables as template_variables
+lazy from cronstable.model.account import JobHistory as JobHistory
+lazy from cronstable.model.account import Series as Series
+lazy from cronstable.model.account import Standing as Standing
+lazy from cronstable.model.admission import ActiveAttempt as ActiveAttempt
+lazy from cronstable.model.admission import Admission as Admission
+lazy from cronstable.model.admission import AdmissionRequest as AdmissionRequest
+lazy from cronstable.model.admission import AdmissionRule as AdmissionRule
+lazy from cronstable.model.admission import AdmissionView as AdmissionView
+lazy from cronstable.model.admission import OccurrenceStatus as OccurrenceStatus
+lazy from cronstable.model.admission import PoolUse as PoolUse
+lazy from cronstable.model.admission import RuleScope as RuleScope
+lazy from cronstable.model.admission import WaitingAttempt as WaitingAttempt
+lazy from cronstable.model.clock import Clock as Clock
+lazy from cronstable.model.clock import EpochSeconds as EpochSeconds
+lazy from cronstable.model.clock import Instant as Instant
+lazy from cronstable.model.clock import Seconds as Seconds
+lazy from cronstable.model.cluster_runs import Cancelled as Cancelled
+lazy from cronstable.model.cluster_runs import CancelReport as CancelReport
+lazy from cronstable.model.cluster_runs import Coverage as Coverage
+lazy from cronstable.model.cluster_runs import JobRuns as JobRuns
+lazy from cronstable.model.cluster_runs import Member as Member
+lazy from cronstable.model.cluster_view import Blocked as Blocked
+lazy from cronstable.model.cluster_view import ClusterView as ClusterView
+lazy from cronstable.model.cluster_view import JobDifference as JobDifference
+lazy from cronstable.model.cluster_view import LeaseView as LeaseView
+lazy from cronstable.model.cluster_view import PeerStatus as PeerStatus
+lazy from cronstable.model.cluster_view import PeerView as PeerView
+lazy from cronstable.model.cluster_view import elect_leader as elect_leader
+lazy from cronstable.model.cluster_view import hrw_owner as hrw_owner
+lazy from cronstable.model.cluster_view import quorum_size as quorum_size
+lazy from cronstable.model.daily_counts import Day as Day
+lazy from cronstable.model.decision import Decision as Decision
+lazy from cronstable.model.decision import DecisionRecord as DecisionRecord
+lazy from cronstable.model.decision import Reason as Reason
+lazy from cronstable.model.decision import Verdict as Verdict
+lazy from cronstable.model.decision import because as because
+lazy from cronstable.model.decision import is_missed as is_missed
+lazy from cronstable.model.definition import Definition as Definition
+lazy from cronstable.model.definition import define_calendars as define_calendars
+lazy from cronstable.model.definition import definitions as definitions
+lazy from cronstable.model.definition import seal as seal
+lazy from cronstable.model.definition import sealing_key as sealing_key
+lazy from cronstable.model.events import Decided as Decided
+lazy from cronstable.model.events import Event as Event
+lazy from cronstable.model.events import LeaderChanged as LeaderChanged
+lazy from cronstable.model.events import QuorumChanged as QuorumChanged
+lazy from cronstable.model.events import Reloaded as Reloaded
+lazy from cronstable.model.events import RunFinished as RunFinished
+lazy from cronstable.model.events import RunStarted as RunStarted
+lazy from cronstable.model.events import UndeliveredReport as UndeliveredReport
+lazy from cronstable.model.expanded_text import ExpandedText as ExpandedText
+lazy from cronstable.model.finding import KeyPath as KeyPath
+lazy from cronstable.model.finding import Problem as Problem
+lazy from cronstable.model.finding import Severity as Severity
+lazy from cronstable.model.health import HealthJudge as HealthJudge
+lazy from cronstable.model.health import JobHealth as JobHealth
+lazy from cronstable.model.hooks import Alert as Alert
+lazy from cronstable.model.hooks import JobEvent as JobEvent
+lazy from cronstable.model.hooks import Lateness as Lateness
+lazy from cronstable.model.job import Job as Job
+lazy from cronstable.model.job import JobOptions as JobOptions
+lazy from cronstable.model.job import Json as Json
+lazy from cronstable.model.job_state import JobState as JobState
+lazy from cronstable.model.lease import Appended as Appended
+lazy from cronstable.model.lease import Fenced as Fenced
+lazy from cronstable.model.lease import Full as Full
+lazy from cronstable.model.lease import Grant as Grant
+lazy from cronstable.model.lease import Held as Held
+lazy from cronstable.model.lease import HeldTerm as HeldTerm
+lazy from cronstable.model.lease import Holder as Holder
+lazy from cronstable.model.lease import LeaseRecord as LeaseRecord
+lazy from cronstable.model.lease import Observation as Observation
+lazy from cronstable.model.lease import Seen as Seen
+lazy from cronstable.model.lease import Span as Span
+lazy from cronstable.model.lease import StoreFull as StoreFull
+lazy from cronstable.model.lease import StoreUnavailable as StoreUnavailable
+lazy from cronstable.model.lease import Taken as Taken
+lazy from cronstable.model.lease import Unknown as Unknown
+lazy from cronstable.model.lease import Unreadable as Unreadable
+lazy from cronstable.model.lease import Vacant as Vacant
+lazy from cronstable.model.lease import Won as Won
+lazy from cronstable.model.lease import may_be_record as may_be_record
+lazy from cronstable.model.metrics import Histogram as Histogram
+lazy from cronstable.model.metrics import JobMetrics as JobMetrics
+lazy from cronstable.model.metrics import JobTally as JobTally
+lazy from cronstable.model.metrics import Metrics as Metrics
+lazy from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
+lazy from cronstable.model.metrics import NotifierTally as NotifierTally
+lazy from cronstable.model.metrics import Tally as Tally
+lazy from cronstable.model.policies import ClusterPolicy as ClusterPolicy
+lazy from cronstable.model.policies import ConcurrencyPolicy as ConcurrencyPolicy
+lazy from cronstable.model.policies import FailsWhen as FailsWhen
+lazy from cronstable.model.printable import is_printable as is_printable
+lazy from cronstable.model.printable import strip_controls as strip_controls
+lazy from cronstable.model.redaction import is_secret_variable as is_secret_variable
+lazy from cronstable.model.redaction import list_secret_parts as list_secret_parts
+lazy from cronstable.model.repair_list import RepairList as RepairList
+lazy from cronstable.model.repair_plan import RepairPlan as RepairPlan
+lazy from cronstable.model.repairs import Repair as Repair
+lazy from cronstable.model.repairs import RepairEntry as RepairEntry
+lazy from cronstable.model.results import LastRun as LastRun
+lazy from cronstable.model.results import drop_outranked as drop_outranked
+lazy from cronstable.model.runs import Line as Line
+lazy from cronstable.model.runs import LiveRun as LiveRun
+lazy from cronstable.model.runs import Outcome as Outcome
+lazy from cronstable.model.runs import PendingRetry as PendingRetry
+lazy from cronstable.model.runs import Resources as Resources
+lazy from cronstable.model.runs import ResourceSample as ResourceSample
+lazy from cronstable.model.runs import RowKind as RowKind
+lazy from cronstable.model.runs import RunKey as RunKey
+lazy from cronstable.model.runs import RunRecord as RunRecord
+lazy from cronstable.model.runs import Trigger as Trigger
+lazy from cronstable.model.runs import merge_rows as merge_rows
+lazy from cronstable.plugin.calendar_source import CalendarContext as CalendarContext
+lazy from cronstable.plugin.calendar_source import CalendarDates as CalendarDates
+lazy from cronstable.plugin.contract.cluster_runs import ClusterRuns as ClusterRuns
+lazy from cronstable.plugin.contract.cluster_runs import Histories as Histories
+lazy from cronstable.plugin.contract.cluster_runs import OutputPage as OutputPage
+lazy from cronstable.plugin.contract.cluster_runs import PeerExchange as PeerExchange
+lazy from cronstable.plugin.contract.cluster_runs import RunLog as RunLog
+lazy from cronstable.plugin.contract.cluster_runs import RunLogs as RunLogs
+lazy from cronstable.plugin.contract.commands import Action as Action
+lazy from cronstable.plugin.contract.commands import Actions as Actions
+lazy from cronstable.plugin.contract.commands import Actor as Actor
+lazy from cronstable.plugin.contract.commands import CancelRun as CancelRun
+lazy from cronstable.plugin.contract.commands import Command as Command
+lazy from cronstable.plugin.contract.commands import CommandOutcome as CommandOutcome
+lazy from cronstable.plugin.contract.commands import DismissOccurrences as DismissOccurrences
+lazy from cronstable.plugin.contract.commands import Done as Done
+lazy from cronstable.plugin.contract.commands import Drain as Drain
+lazy from cronstable.plugin.contract.commands import MuteJobs as MuteJobs
+lazy from cronstable.plugin.contract.commands import NoSuchJob as NoSuchJob
+lazy from cronstable.plugin.contract.commands import Pause as Pause
+lazy from cronstable.plugin.contract.commands import PauseJobs as PauseJobs
+lazy from cronstable.plugin.contract.commands import Refused as Refused
+lazy from cronstable.plugin.contract.commands import Rerun as Rerun
+lazy from cronstable.plugin.contract.commands import RerunJobs as RerunJobs
+lazy from cronstable.plugin.contract.commands import RerunOccurrence as RerunOccurrence
+lazy from cronstable.plugin.contract.commands import Resume as Resume
+lazy from cronstable.plugin.contract.commands import ResumeJobs as ResumeJobs
+lazy from cronstable.plugin.contract.commands import Shutdown as Shutdown
+lazy from cronstable.plugin.contract.commands import StartRun as StartRun
+lazy from cronstable.plugin.contract.commands import Undrain as Undrain
+lazy from cronstable.plugin.contract.commands import UnmuteJobs as UnmuteJobs
+lazy from cronstable.plugin.contract.election import Adjustable as Adjustable
+lazy from cronstable.plugin.contract.election import Election as Election
+lazy from cronstable.plugin.contract.election import ElectionContext as ElectionContext
+lazy from cronstable.plugin.contract.election import Hasty as Hasty
+lazy from cronstable.plugin.contract.election import Observable as Observable
+lazy from cronstable.plugin.contract.election import RebootLedger as RebootLedger
+lazy from cronstable.plugin.contract.election import Refreshable as Refreshable
+lazy from cronstable.plugin.contract.election import Rehearsable as Rehearsable
+lazy from cronstable.plugin.contract.election import SupportsDrain as SupportsDrain
+lazy from cronstable.plugin.contract.election import SupportsFastStop as SupportsFastStop
+lazy from cronstable.plugin.contract.election import SupportsPreflight as SupportsPreflight
+lazy from cronstable.plugin.contract.host import AskDecisions as AskDecisions
+lazy from cronstable.plugin.contract.host import FleetReport as FleetReport
+lazy from cronstable.plugin.contract.host import Host as Host
+lazy from cronstable.plugin.contract.host import HostSnapshot as HostSnapshot
+lazy from cronstable.plugin.contract.host import NodeDecisions as NodeDecisions
+lazy from cronstable.plugin.contract.host import OpCount as OpCount
+lazy from cronstable.plugin.contract.host import Reconfigurable as Reconfigurable
+lazy from cronstable.plugin.contract.host import ReloadHealth as ReloadHealth
+lazy from cronstable.plugin.contract.host import Service as Service
+lazy from cronstable.plugin.contract.host import SlotView as SlotView
+lazy from cronstable.plugin.contract.host import StateStatus as StateStatus
+lazy from cronstable.plugin.contract.lease_store import Claimant as Claimant
+lazy from cronstable.plugin.contract.lease_store import ClaimLog as ClaimLog
+lazy from cronstable.plugin.contract.lease_store import Claims as Claims
+lazy from cronstable.plugin.contract.lease_store import HasClaimLog as HasClaimLog
+lazy from cronstable.plugin.contract.lease_store import LeaseStore as LeaseStore
+lazy from cronstable.plugin.contract.lease_store import RebootMarks as RebootMarks
+lazy from cronstable.plugin.contract.lease_store import StartKeys as StartKeys
+lazy from cronstable.plugin.contract.lease_store import SupportsClose as SupportsClose
+lazy from cronstable.plugin.contract.log_store import HasPlace as HasPlace
+lazy from cronstable.plugin.contract.log_store import LogStore as LogStore
+lazy from cronstable.plugin.contract.log_store import LogWriter as LogWriter
+lazy from cronstable.plugin.contract.log_store import StoredLog as StoredLog
+lazy from cronstable.plugin.contract.notifier import AlertGroup as AlertGroup
+lazy from cronstable.plugin.contract.notifier import Bounded as Bounded
+lazy from cronstable.plugin.contract.notifier import ClosesIncidents as ClosesIncidents
+lazy from cronstable.plugin.contract.notifier import HasPagers as HasPagers
+lazy from cronstable.plugin.contract.notifier import HasReceivers as HasReceivers
+lazy from cronstable.plugin.contract.notifier import HasSendTimeout as HasSendTimeout
+lazy from cronstable.plugin.contract.notifier import HealthChange as HealthChange
+lazy from cronstable.plugin.contract.notifier import LeaderChange as LeaderChange
+lazy from cronstable.plugin.contract.notifier import Message as Message
+lazy from cronstable.plugin.contract.notifier import Notifier as Notifier
+lazy from cronstable.plugin.contract.notifier import QuorumLoss as QuorumLoss
+lazy from cronstable.plugin.contract.notifier import Report as Report
+lazy from cronstable.plugin.contract.observer import Deliveries as Deliveries
+lazy from cronstable.plugin.contract.observer import Observer as Observer
+lazy from cronstable.plugin.contract.observer import ObserverContext as ObserverContext
+lazy from cronstable.plugin.contract.runner import Occurrence as Occurrence
+lazy from cronstable.plugin.contract.runner import RunEnd as RunEnd
+lazy from cronstable.plugin.contract.runner import Runner as Runner
+lazy from cronstable.plugin.contract.runner import RunnerUnavailable as RunnerUnavailable
+lazy from cronstable.plugin.contract.runner import StartRefused as StartRefused
+lazy from cronstable.plugin.contract.runner import StartRequest as StartRequest
+lazy from cronstable.plugin.contract.runner import SupportsDiscard as SupportsDiscard
+lazy from cronstable.plugin.contract.runner import SupportsLiveness as SupportsLiveness
+lazy from cronstable.plugin.contract.runner import SupportsWarmUp as SupportsWarmUp
+lazy from cronstable.plugin.contract.runner import WriteOutput as WriteOutput
+lazy from cronstable.plugin.contract.state_store import Damage as Damage
+lazy from cronstable.plugin.contract.state_store import Document as Document
+lazy from cronstable.plugin.contract.state_store import HasBatches as HasBatches
+lazy from cronstable.plugin.contract.state_store import HasLockCounts as HasLockCounts
+lazy from cronstable.plugin.contract.state_store import HasPages as HasPages
+lazy from cronstable.plugin.contract.state_store import HasReserve as HasReserve
+lazy from cronstable.plugin.contract.state_store import HasWarning as HasWarning
+lazy from cronstable.plugin.contract.state_store import Inspectable as Inspectable
+lazy from cronstable.plugin.contract.state_store import LockCount as LockCount
+lazy from cronstable.plugin.contract.state_store import Locking as Locking
+lazy from cronstable.plugin.contract.state_store import RecordsUnreadable as RecordsUnreadable
+lazy from cronstable.plugin.contract.state_store import StateStore as StateStore
+lazy from cronstable.plugin.contract.state_store import StoredRecord as StoredRecord
+lazy from cronstable.plugin.contract.state_store import StoreInfo as StoreInfo
+lazy from cronstable.plugin.contract.state_store import Topology as Topology
+lazy from cronstable.plugin.contract.system import FileSystem as FileSystem
+lazy from cronstable.plugin.contract.system import Http as Http
+lazy from cronstable.plugin.contract.system import HttpByteStream as HttpByteStream
+lazy from cronstable.plugin.contract.system import HttpConnection as HttpConnection
+lazy from cronstable.plugin.contract.system import HttpConnections as HttpConnections
+lazy from cronstable.plugin.contract.system import HttpResponse as HttpResponse
+lazy from cronstable.plugin.contract.system import HttpStream as HttpStream
+lazy from cronstable.plugin.contract.system import HttpStreams as HttpStreams
+lazy from cronstable.plugin.contract.system import Ids as Ids
+lazy from cronstable.plugin.contract.system import ProcessEnd as ProcessEnd
+lazy from cronstable.plugin.contract.system import Processes as Processes
+lazy from cronstable.plugin.contract.system import Rng as Rng
+lazy from cronstable.plugin.contract.system import Started as Started
+lazy from cronstable.plugin.contract.system import Threads as Threads
+lazy from cronstable.plugin.contract.system import UserProcesses as UserProcesses
+lazy from cronstable.plugin.descriptors import API_VERSION as API_VERSION
+lazy from cronstable.plugin.descriptors import CalendarSource as CalendarSource
+lazy from cronstable.plugin.descriptors import Capability as Capability
+lazy from cronstable.plugin.descriptors import CliCommand as CliCommand
+lazy from cronstable.plugin.descriptors import ConfigFragment as ConfigFragment
+lazy from cronstable.plugin.descriptors import Descriptor as Descriptor
+lazy from cronstable.plugin.descriptors import ElectionBackend as ElectionBackend
+lazy from cronstable.plugin.descriptors import JsonSchema as JsonSchema
+lazy from cronstable.plugin.descriptors import LogStoreBackend as LogStoreBackend
+lazy from cronstable.plugin.descriptors import NotifierBackend as NotifierBackend
+lazy from cronstable.plugin.descriptors import ObserverProvider as ObserverProvider
+lazy from cronstable.plugin.descriptors import RuleProvider as RuleProvider
+lazy from cronstable.plugin.descriptors import RunnerBackend as RunnerBackend
+lazy from cronstable.plugin.descriptors import Section as Section
+lazy from cronstable.plugin.descriptors import ServiceProvider as ServiceProvider
+lazy from cronstable.plugin.descriptors import StateStoreBackend as StateStoreBackend
+lazy from cronstable.plugin.errors import InvalidSettings as InvalidSettings
+lazy from cronstable.plugin.errors import NotDelivered as NotDelivered
+lazy from cronstable.plugin.errors import PluginError as PluginError
+lazy from cronstable.plugin.hookspecs import hookimpl as hookimpl
+lazy from cronstable.plugin.rule_context import RuleContext as RuleContext
+lazy from cronstable.process.entrypoint import make_entrypoint as make_entrypoint
+lazy from cronstable.process.transfer_limit import TransferLimit as TransferLimit
+lazy from cronstable.system.connection import build_secret_schema as build_secret_schema
+lazy from cronstable.system.connection import build_tls_schema as build_tls_schema
+lazy from cronstable.system.connection import redact_url as redact_url
+lazy from cronstable.system.keepalive import list_keepalive_options as list_keepalive_options
+lazy from cronstable.system.network import explain_connection_error as explain_connection_error
+lazy from cronstable.system.network import with_proxy as with_proxy
+lazy from cronstable.system.reloading import Reloading as Reloading
+lazy from cronstable.system.secret import SecretSource as SecretSource
+lazy from cronstable.system.text_files import read_text_file as read_text_file
+lazy from cronstable.system.tls.certificate_expiry import parse_expiry_times as parse_expiry_times
+lazy from cronstable.system.tls.loader import TlsLoader as TlsLoader
+lazy from cronstable.system.tls.loader import load_key_pair as load_key_pair
+lazy from cronstable.system.tls.settings import TlsFiles as TlsFiles
+lazy from cronstable.system.tls.trust import describe_cas as describe_cas
+lazy from cronstable.system.tls.trust import export_system_cas as export_system_cas
+lazy from cronstable.system.tls.trust import load_system_cas as load_system_cas
 
-# lazy-loader does the same, but only for the submodules of a package.
-_MODULE_BY_NAME = {
-    alias.name: statement.module
-    for statement in ast.parse(Path(__file__).with_suffix(".pyi").read_bytes()).body
-    if isinstance(statement, ast.ImportFrom) and statement.module
-    for alias in statement.names
-}
-
-__all__ = sorted(_MODULE_BY_NAME)  # noqa: PLE0605  # sorted returns a list
-
-
-def __getattr__(name: str) -> object:
-    """Import a public name and cache it in this module (PEP 562)."""
-    if name not in _MODULE_BY_NAME:
-        raise AttributeError(f"module 'cronstable.api' has no attribute {name!r}")
-    value = globals()[name] = getattr(import_module(_MODULE_BY_NAME[name]), name)
-    return value
-
-
-def __dir__() -> list[str]:
-    return list(__all__)
+# A type checker cannot compute this list. If it saw the name, `import *` would give it nothing.
+globals()["__all__"] = sorted(name for name in globals() if not name.startswith("_"))

@@ -1,15 +1,22 @@
 """The ``heartbeat`` service, which pings a dead man's switch while the daemon can start jobs."""
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct, convert
 
 from cronstable.api import InvalidSettings, Problem, Seconds, SecretSource, Section, ServiceProvider, hookimpl
 from cronstable.builtin.sections import flag, secret, text
-
-if TYPE_CHECKING:
-    from cronstable.api import Host, HostSnapshot, Service, Started
+lazy from cronstable.api import (
+    Host,
+    HostSnapshot,
+    NotDelivered,
+    Service,
+    Started,
+    check_delivery,
+    explain_connection_error,
+    with_proxy,
+)
 
 TIMEOUT: Final[Seconds] = 10.0
 RETRY_DELAY: Final[Seconds] = 5.0
@@ -117,8 +124,6 @@ class Heartbeat:
 
     async def _ping(self, host: Host) -> str | None:
         """Send one ping, unless the URL is empty. Return the error, if any."""
-        from cronstable.api import NotDelivered, check_delivery, explain_connection_error, with_proxy
-
         body = self._settings.body
         http = with_proxy(host.http) if self._settings.proxy_from_environment else host.http
         try:

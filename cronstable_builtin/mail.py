@@ -11,9 +11,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from email.utils import format_datetime, getaddresses
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from email.message import EmailMessage
+lazy from email.policy import SMTP
+lazy from html import escape
 
 from msgspec import Struct, structs
+lazy import aiosmtplib
 
 from cronstable.api import (
     InvalidSettings,
@@ -28,13 +32,20 @@ from cronstable.api import (
     strip_controls,
 )
 from cronstable.builtin.sections import reporter, secret, template, text
-
-if TYPE_CHECKING:
-    from email.message import EmailMessage
-
-    from cronstable.api import Host, JobOptions, Message, NotDelivered, Notifier, ProcessEnd
-    from cronstable_builtin.smtp_errors import SmtpSession
-    from cronstable_builtin.templating import Templates
+lazy from cronstable.api import (
+    Host,
+    JobOptions,
+    Message,
+    NotDelivered,
+    Notifier,
+    ProcessEnd,
+    Report,
+    UserProcesses,
+    load_system_cas,
+    template_variables,
+)
+lazy from cronstable_builtin.smtp_errors import SmtpSession
+lazy from cronstable_builtin.templating import Templates, check_syntax, find_variables
 
 SMTP_TIMEOUT: Final[Seconds] = 30.0
 """Timeout of each SMTP step (connect, greeting, login, each command), in seconds."""
@@ -152,8 +163,6 @@ def parse(section: Section) -> MailSettings | None:
     receivers = _parse_addresses("to", section, problems)
     texts = tuple((key, str(section[key])) for key in ("subject", "body") if key in section)
     if texts:
-        from cronstable_builtin.templating import check_syntax
-
         problems += check_syntax(section, ("subject", "body"))
     if section.get("tls") and section.get("starttls"):
         hint = "use `tls` for port 465, `starttls` for port 587"
@@ -261,8 +270,6 @@ def list_variables(settings: MailSettings) -> Iterator[str]:
     if "body" not in dict(settings.templates):
         yield "message"
     for _, source in settings.templates:
-        from cronstable_builtin.templating import find_variables
-
         yield from find_variables(source)
 
 
@@ -283,7 +290,6 @@ def make(settings: object, host: Host) -> Notifier:
     import html  # noqa: F401 - preloaded
 
     import cronstable_builtin.smtp_errors  # noqa: F401 - preloaded, with aiosmtplib
-    from cronstable_builtin.templating import Templates
 
     assert isinstance(settings, MailSettings)
     texts = dict(settings.templates)
@@ -296,8 +302,6 @@ class Mail:
     longest_send = SEND_TIMEOUT
 
     def __init__(self, settings: MailSettings, host: Host, plain: Templates, html: Templates | None) -> None:
-        from cronstable.api import load_system_cas
-
         self._settings = settings
         self._host = host
         self._plain = plain
@@ -309,8 +313,6 @@ class Mail:
 
     async def send(self, message: Message) -> str:
         """Send the message as one mail, unless it reports a success with an empty body."""
-        from cronstable.api import Report, template_variables
-
         variables = template_variables(message, os.environ)
         mail = self.compose(variables)
         if mail is None:
@@ -324,9 +326,6 @@ class Mail:
 
     def compose(self, variables: Mapping[str, Json]) -> EmailMessage | None:
         """Build the mail. Return None for a success with an empty body."""
-        from email.message import EmailMessage
-        from email.policy import SMTP
-
         variables = {key: _strip_terminal_codes(value) for key, value in variables.items()}
         body = self._render_body(variables)
         if variables["event"] == "onSuccess" and not body.strip():
@@ -355,8 +354,6 @@ class Mail:
         return plain.strip()[:_MAX_SUBJECT_LENGTH]
 
     def _render_body(self, variables: Mapping[str, Json]) -> str:
-        from html import escape
-
         text = str(variables["message"])
         if self._html is None:
             return self._plain.render("body", variables, self._host, text)
@@ -365,8 +362,6 @@ class Mail:
 
     async def _pass_to_sendmail(self, mail: EmailMessage, owner: JobOptions | None) -> str:
         """A plugin's process has no standard input, so a shell feeds the mail to sendmail from its environment."""
-        from cronstable.api import NotDelivered
-
         program = self._settings.server
         content = mail.as_bytes(policy=mail.policy.clone(linesep="\n")).decode()
         starts = range(0, len(content), _PART_LENGTH)
@@ -387,8 +382,6 @@ class Mail:
 
     async def _run_sendmail(self, argv: list[str], env: Mapping[str, str], owner: JobOptions | None) -> ProcessEnd:
         """Run sendmail as the job runs, if this node can. The daemon never vouches for another user's sender."""
-        from cronstable.api import UserProcesses
-
         processes = self._host.processes
         sender = getaddresses([self._settings.sender])[0][1]
         # Without -f, the mail system chooses the address for bounces, as it does for cron.
@@ -405,11 +398,6 @@ class Mail:
             return await processes.run_as(None, argv, env=env, timeout=SMTP_TIMEOUT)
 
     async def _send(self, mail: EmailMessage) -> str:
-        import aiosmtplib
-
-        from cronstable.api import NotDelivered
-        from cronstable_builtin.smtp_errors import SmtpSession
-
         settings = self._settings
         password = await settings.password.reveal_optional(self._host) if settings.password is not None else None
         # An empty password switches the login off.
@@ -448,8 +436,6 @@ class Mail:
 
     def _describe_refusals(self, session: SmtpSession, refused: Mapping[str, tuple[int, str]]) -> NotDelivered:
         """Return the error for refused recipients. Only those with a temporary code are tried again."""
-        from cronstable.api import NotDelivered
-
         texts = {address: session.describe_refusal(address, *reply, "check `to`") for address, reply in refused.items()}
         rest = copy.copy(self)
         rest._recipients = tuple(address for address, (code, _) in refused.items() if code < 500)

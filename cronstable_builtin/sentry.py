@@ -4,21 +4,31 @@ import os
 import re
 from collections.abc import Iterable, Mapping
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import gzip
+lazy from collections.abc import Callable
 
 from msgspec import Struct
+lazy import sentry_sdk
+lazy from sentry_sdk.envelope import Envelope
+lazy from sentry_sdk.types import Event
+lazy from sentry_sdk.utils import Dsn
 
 from cronstable.api import InvalidSettings, Json, NotifierBackend, Problem, Seconds, SecretSource, Section, hookimpl
 from cronstable.builtin.sections import reporter, secret, template, text
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sentry_sdk.envelope import Envelope
-    from sentry_sdk.types import Event
-
-    from cronstable.api import Host, HttpResponse, Message, Notifier
-    from cronstable_builtin.templating import Templates
+lazy from cronstable.api import (
+    Host,
+    HttpResponse,
+    Message,
+    NotDelivered,
+    Notifier,
+    check_delivery,
+    explain_connection_error,
+    parse_retry_after,
+    template_variables,
+    with_proxy,
+)
+lazy from cronstable_builtin.templating import Templates, check_syntax
 
 SEND_TIMEOUT: Final[Seconds] = 20.0
 """Timeout for delivering one event, in seconds."""
@@ -99,8 +109,6 @@ def parse(section: Section) -> SentrySettings | None:
     texts = _collect_templates(section)
     problems: list[Problem] = []
     if texts:
-        from cronstable_builtin.templating import check_syntax
-
         for problem in check_syntax(texts, texts):
             path = str(problem.path[0]).split(".", 1)
             where = (path[0], int(path[1])) if path[0] == "fingerprint" else tuple(path)
@@ -138,8 +146,6 @@ def make(settings: object, host: Host) -> Notifier:
     """Create the notifier. Import the SDK now, so that the first event does not block the event loop."""
     import sentry_sdk  # noqa: F401 - preloaded
 
-    from cronstable_builtin.templating import Templates
-
     assert isinstance(settings, SentrySettings)
     return Sentry(settings, host, Templates(dict(settings.templates)))
 
@@ -156,8 +162,6 @@ class Sentry:
 
     async def send(self, message: Message) -> str:
         """Deliver the message as one Sentry event."""
-        from cronstable.api import NotDelivered, check_delivery, template_variables
-
         event = self.build_event(template_variables(message, os.environ))
         dsn = await self._settings.dsn.reveal(self._host)
         clock = self._host.clock
@@ -175,8 +179,6 @@ class Sentry:
 
     async def _post(self, dsn: str, event: Event) -> HttpResponse:
         """Send one event, and return the answer. Raise ``NotDelivered`` if there is none."""
-        from cronstable.api import NotDelivered, explain_connection_error, with_proxy
-
         try:
             request = await self._host.threads.run(lambda: self._pack(dsn, event), timeout=PACK_TIMEOUT, lane="sentry")
             return await with_proxy(self._host.http, use_http_proxy_for_https=True).request(
@@ -229,13 +231,6 @@ class Sentry:
 
         Blocks. Each event gets its own client, so the SDK's global state is not used.
         """
-        import gzip
-
-        import sentry_sdk
-        from sentry_sdk.utils import Dsn
-
-        from cronstable.api import NotDelivered
-
         envelopes: list[Envelope] = []
 
         class Collector(sentry_sdk.Transport):
@@ -283,8 +278,6 @@ def _fit(text: str, limit: int) -> str:
 
 def _find_pause(answer: HttpResponse, now: float) -> Seconds:
     """Return the time for which an answer forbids further events. An accepted event can also announce a limit."""
-    from cronstable.api import parse_retry_after
-
     # Each limit reads SECONDS:CATEGORY;CATEGORY:SCOPE. One without a category covers all.
     limits = re.findall(r"(?:^|,)\s*([0-9]{1,9}(?:\.[0-9]+)?):([^:,]*)", answer.headers.get("x-sentry-rate-limits", ""))
     pauses = [float(seconds) for seconds, kinds in limits if {"", "error", "default"} & {*kinds.split(";")}]

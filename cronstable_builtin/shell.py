@@ -3,15 +3,13 @@
 import os
 import re
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
 from cronstable.api import InvalidSettings, Json, NotifierBackend, Problem, Seconds, Section, hookimpl
 from cronstable.builtin.sections import reporter
-
-if TYPE_CHECKING:
-    from cronstable.api import Host, Message, Notifier
+lazy from cronstable.api import Host, Message, NotDelivered, Notifier, template_variables
 
 _TERMINATION_TIME: Final[Seconds] = 10.0
 """Seconds that it can take to terminate a command after its timeout."""
@@ -106,8 +104,6 @@ class Shell:
 
         A command may do more than send, so it runs again only if it asks for that with the exit code 75.
         """
-        from cronstable.api import NotDelivered, template_variables
-
         env = add_yacron_names(build_environment(template_variables(message)))
         try:
             end = await self._host.processes.run(self._settings.argv, env=env, timeout=self._settings.timeout)

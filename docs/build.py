@@ -10,6 +10,7 @@ import os
 import pkgutil
 import re
 import textwrap
+from annotationlib import Format
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from math import comb, log10
@@ -178,7 +179,7 @@ def _render_names(match: re.Match[str]) -> str:
 def _render_hook(match: re.Match[str]) -> str:
     hook = getattr(hookspecs, match[2])
     text, _, example = inspect.cleandoc(hook.__doc__).replace("``", "`").partition("A whole plugin::\n\n")
-    signature = str(inspect.signature(hook)).replace("'", "")
+    signature = inspect.signature(hook, annotation_format=Format.STRING).format(quote_annotation_strings=False)
     return f"{match[1]}`{match[2]}{signature}`\n\n{text}```python\n{textwrap.dedent(example)}\n```\n{match[3]}"
 
 
@@ -204,15 +205,14 @@ def _render_aliases(match: re.Match[str]) -> str:
 
 
 def _format_assigned(node: ast.stmt) -> str:
-    assert isinstance(node, ast.Assign | ast.AnnAssign)
+    assert isinstance(node, ast.Assign | ast.AnnAssign | ast.TypeAlias)
     assert node.value is not None
     return ast.unparse(node.value)
 
 
-def _find_definition(name: str) -> ast.ClassDef | ast.FunctionDef | ast.Assign | ast.AnnAssign:
+def _find_definition(name: str) -> ast.ClassDef | ast.FunctionDef | ast.Assign | ast.AnnAssign | ast.TypeAlias:
     """Return the statement that defines a name of ``cronstable.api``."""
-    stub = (DOCS.parent / "cronstable/api.pyi").read_text(encoding="utf-8")
-    (module,) = re.findall(rf"from (\S+) import {name} as", stub)
+    (module,) = re.findall(rf"from (\S+) import {name} as", inspect.getsource(api))
     for node in ast.parse(inspect.getsource(pkgutil.resolve_name(module))).body:
         match node:
             case (
@@ -220,6 +220,7 @@ def _find_definition(name: str) -> ast.ClassDef | ast.FunctionDef | ast.Assign |
                 | ast.FunctionDef(name=found)
                 | ast.Assign(targets=[ast.Name(found)])
                 | ast.AnnAssign(target=ast.Name(found))
+                | ast.TypeAlias(name=ast.Name(found))
             ) if found == name:
                 return node
     raise LookupError(f"{module} does not define {name}")

@@ -16,6 +16,7 @@ from click.shell_completion import (
 )
 
 from cronstable.cli.registry import COMPLETE_VARIABLE, list_commands
+lazy from cronstable.cli.plugin_commands import list_plugin_commands
 
 SHELLS: Final = ("bash", "zsh", "fish")
 
@@ -122,8 +123,6 @@ class _LazyCommandGroup(click.Group):
 
 def _list_targets() -> dict[str, str]:
     """Return the ``module:attribute`` of every subcommand, including those of plugins."""
-    from cronstable.cli.plugin_commands import list_plugin_commands
-
     targets = {name: command.target for name, command in list_commands().items()}
     return targets | {name: command.target for name, command in list_plugin_commands().items()}
 

@@ -3,11 +3,11 @@
 import re
 from collections.abc import Iterable
 
+lazy from cronstable.config.validation.messages import find_close_match  # It loads jsonschema, which is slow.
+
 
 def suggest_job(name: str, known: Iterable[str]) -> str:
     """Return the end of a message about the unknown job ``name``, or "" if no name in ``known`` is near it."""
-    from cronstable.config.validation.messages import find_close_match  # It loads jsonschema, which is slow.
-
     if not name:
         return ""
     names = list(known)

@@ -17,6 +17,9 @@ from cronstable.system.clock import SystemClock
 from cronstable.system.import_record import ImportRecord
 from cronstable.system.node_files import StateDirectoryFiles, locate_service_store
 from cronstable.system.share_reads import ShareReads
+lazy from cronstable.cli.section_record import SectionRecord
+lazy from cronstable.config.keep_going import TolerantLoader
+lazy from cronstable.config.one_section import SectionReader
 
 
 def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:
@@ -49,9 +52,6 @@ def create_loader(path: str, plugins: Plugins, *, keep_going: bool = False, **op
     """Return a function that loads the configuration at ``path`` each time. ``options`` are those of ``load``."""
     read: Callable[[], LoadResult] = partial(load_now, path, plugins, **options)
     if keep_going:
-        from cronstable.cli.section_record import SectionRecord
-        from cronstable.config.keep_going import TolerantLoader
-
         read = TolerantLoader(read, plugins, SectionRecord(StateDirectoryFiles(os.environ, path)))
     return partial(load_in_time, read, ShareReads())
 
@@ -63,8 +63,6 @@ def load_once(path: str, *, offline: bool = False) -> LoadResult:
 
 def load_section(path: str, name: str) -> LoadResult:
     """Load only the keys of a service's section. That needs no user, variable or secret file, not even its own."""
-    from cronstable.config.one_section import SectionReader
-
     plugins = load_plugins(os.environ)
     reader = partial(SectionReader, name=name, environ=os.environ)
     unparsed = {

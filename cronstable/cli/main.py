@@ -13,6 +13,15 @@ from typing import Final, NoReturn
 from cronstable.cli.refusal import print_refusal
 from cronstable.cli.registry import COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, USAGE, Task, list_commands
 from cronstable.system.signals import handle_early_signals
+lazy from cronstable import __version__
+lazy from cronstable.cli.completion import complete
+lazy from cronstable.cli.loading import load_once, print_findings
+lazy from cronstable.cli.plugin_commands import list_plugin_commands
+lazy from cronstable.cli.subcommand import invoke
+lazy from cronstable.config.plugin_uses import import_used
+lazy from cronstable.cron.lengths import parse_seconds
+lazy from cronstable.model.finding import ProblemKind
+lazy from cronstable.model.printable import format_count
 
 LOG_FORMATS: Final = ("text", "json")
 LEVELS: Final = ("debug", "info", "warning", "error", "critical")
@@ -44,8 +53,6 @@ class _Parser(argparse.ArgumentParser):
 
 def _format_commands() -> str:
     """Return the help lines of the subcommands, in one paragraph per task and one for those of plugins."""
-    from cronstable.cli.plugin_commands import list_plugin_commands
-
     added = {name: command.help for name, command in sorted(list_plugin_commands().items())}
     builtin = sorted(list_commands().items(), key=lambda item: item[1].place)
     groups: dict[str, dict[str, str]] = {task.value: {} for task in Task}
@@ -104,12 +111,8 @@ def run(arguments: Sequence[str]) -> int:
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
         if COMPLETE_VARIABLE in os.environ:
-            from cronstable.cli.completion import complete
-
             return complete()
         if words := _find_subcommand(arguments):
-            from cronstable.cli.subcommand import invoke
-
             return invoke(words[0], words[1:])
         parser = _build_parser()
         options = parser.parse_args(arguments)
@@ -138,8 +141,6 @@ def _find_subcommand(arguments: Sequence[str]) -> list[str]:
 
 def _run_options(options: argparse.Namespace) -> int:
     if options.version:
-        from cronstable import __version__
-
         print(__version__)
         return OK
     log_format = options.log_format or os.environ.get("CRONSTABLE_LOG_FORMAT") or "text"
@@ -186,11 +187,6 @@ def _run_options(options: argparse.Namespace) -> int:
 
 def _validate(path: str, form: str, *, print_id: bool, offline: bool) -> int:
     """Run ``--validate-config`` or ``--job-set-id``. Only a plugin in use may import asyncio, click or rich."""
-    from cronstable.cli.loading import load_once, print_findings
-    from cronstable.config.plugin_uses import import_used
-    from cronstable.model.finding import ProblemKind
-    from cronstable.model.printable import format_count
-
     # Skip the interpreter's final collections. They would only free memory just before the process ends.
     atexit.register(gc.freeze)
     result = load_once(path, offline=offline)
@@ -212,8 +208,6 @@ def _validate(path: str, form: str, *, print_id: bool, offline: bool) -> int:
 
 def _parse_grace(text: str) -> float | None:
     """Parse a finite length of 0 or more, or raise ``ValueError``. Return None for blank text."""
-    from cronstable.cron.lengths import parse_seconds
-
     if not text.strip():
         return None
     if (seconds := parse_seconds(text)) is None or not 0 <= seconds < float("inf"):

@@ -1,6 +1,9 @@
 """Says why the daemon does not start."""
 
 import sys
+lazy import logging
+
+lazy from cronstable.daemon.json_log import format_json_message
 
 
 def print_refusal(text: str, *, as_json: bool) -> None:
@@ -8,9 +11,5 @@ def print_refusal(text: str, *, as_json: bool) -> None:
     if not as_json:
         print(f"cronstable: {text}", file=sys.stderr)
         return
-    # Imported late, because every command imports this module.
-    import logging
-
-    from cronstable.daemon.json_log import format_json_message
 
     print(format_json_message(text, logging.ERROR), file=sys.stderr)

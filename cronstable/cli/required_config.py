@@ -1,13 +1,14 @@
 """Loads the configuration for a command that cannot go on without it."""
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
-if TYPE_CHECKING:
-    from cronstable.config import Config, LoadResult
-    from cronstable.config.model import Gap
+lazy from cronstable.cli.loading import load_once
+lazy from cronstable.config import Config, LoadResult, format_findings
+lazy from cronstable.config.model import Gap
+lazy from cronstable.model.finding import ProblemKind
 
 _TIME_KEYS: Final = frozenset({"schedule", "timezone", "utc", "except", "after"})
 
@@ -18,16 +19,12 @@ def require_config(path: str, *, offline: bool = False) -> Config:
     ``offline``: it may be a copy without the site's secrets, variables and users. ``Config.gaps`` then lists them.
     """
     # Imported here, so that a command that is given no configuration does not load YAML and the schema.
-    from cronstable.cli.loading import load_once
 
     return require_valid(path, load_once(path, offline=offline))
 
 
 def require_valid(path: str, result: LoadResult) -> Config:
     """Return the configuration that was loaded from ``path``, or fail the command with its findings."""
-    from cronstable.config import format_findings
-    from cronstable.model.finding import ProblemKind
-
     if result.config is None:
         findings = [each for each in result.findings if each.kind is not ProblemKind.SKIPPED_CHECK]
         raise click.ClickException(f"{path} cannot be used:\n{format_findings(findings, 'text')}")
@@ -55,7 +52,5 @@ def list_time_gaps(config: Config, names: Iterable[str]) -> list[Gap]:
 
 def refuse_gaps(path: str, gaps: Iterable[Gap]) -> None:
     """Fail the command if there is one of these gaps."""
-    from cronstable.config import format_findings
-
     if findings := list(dict.fromkeys(gap.finding for gap in gaps)):
         raise click.ClickException(f"{path} cannot be used:\n{format_findings(findings, 'text')}")

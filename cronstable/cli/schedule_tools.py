@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from itertools import islice
-from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
 
 import click
@@ -29,9 +28,9 @@ from cronstable.model.clock import Clock
 from cronstable.model.finding import Severity
 from cronstable.model.job import Job, Json
 from cronstable.model.policies import ClusterPolicy
-
-if TYPE_CHECKING:
-    from cronstable.config import Config
+lazy from cronstable.config import Config
+lazy from cronstable.config.document import parse as parse_yaml
+lazy from cronstable.system.clock import SystemClock
 
 _EXPLAINED_OCCURRENCES = 5
 _MARKS = {
@@ -203,7 +202,6 @@ def parse_argument(text: str, job_name: str, zone: tzinfo, day_match: DayMatch =
     text = text.strip().removeprefix("schedule: ")
     if not re.match(r"""[\[{"']|[A-Za-z]+: """, text):
         return parse_schedule_text(text, job_name=job_name, zone=zone, day_match=day_match)
-    from cronstable.config.document import parse as parse_yaml
 
     document = parse_yaml("", f"schedule: {text}" if text[0] in "[{\"'" else f"schedule: {{{text}}}")
     for finding in document.findings:
@@ -259,8 +257,6 @@ def read_clock(context: click.Context) -> float:
     """Return the Unix time from the clock in ``context.obj``, or else from the system clock."""
     clock: Clock | None = context.obj
     if clock is None:
-        from cronstable.system.clock import SystemClock
-
         clock = SystemClock()
     return clock.now().wall
 

@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from typing import cast
+lazy import faulthandler
+lazy from logging.config import dictConfig
 
 import anyio
 from msgspec import Struct
@@ -56,6 +58,8 @@ from cronstable.system.node_files import StateDirectoryFiles
 from cronstable.system.node_lock import NodeLockFile
 from cronstable.system.signals import ignore_late_signals
 from cronstable.system.threads import ThreadLanes
+lazy from cronstable.cli.refusal_message import tell_of_refusal
+lazy from cronstable.daemon.systemd import SystemdNotifier, send_datagram, take_settings
 
 TEXT_LOG_FORMAT = "%(asctime)s %(levelname)s (%(name)s) %(message)s"
 _LOGGING_SOURCE_FILE = logging._srcfile
@@ -121,8 +125,6 @@ def _tell_of_refusal(path: str, errors: str, plugins: Plugins, log: logging.Logg
     """Send a message, unless a person has typed the command and sees the errors. Process 1 belongs to a container."""
     if os.isatty(0) and os.isatty(2) and os.getpid() != 1:
         return
-    # Imported late, because most daemons start.
-    from cronstable.cli.refusal_message import tell_of_refusal
 
     tell_of_refusal(path, errors, plugins, log)
 
@@ -219,9 +221,6 @@ def _connect_to_systemd(log: logging.Logger) -> Supervisor | None:
     """Return a notifier if systemd expects one. Call this before the environment is copied for jobs."""
     if not os.environ.get("NOTIFY_SOCKET"):
         return None
-    import faulthandler
-
-    from cronstable.daemon.systemd import SystemdNotifier, send_datagram, take_settings
 
     # The watchdog aborts a hung daemon. The traceback then shows where it hung.
     faulthandler.enable(2)
@@ -280,8 +279,6 @@ class _LoggingConfigurator:
         if section is None or section == self._seen:
             return
         self._seen = section
-        # Imported late, because it loads socketserver and pickle and few configurations need it.
-        from logging.config import dictConfig
 
         # A user's format may show the source file and line.
         logging._srcfile = _LOGGING_SOURCE_FILE

@@ -13,6 +13,8 @@ import click
 
 from cronstable.cli.help_text import put_examples_first
 from cronstable.cli.registry import list_commands
+lazy from cronstable.plugin.errors import PluginError
+lazy from cronstable.plugin.manager import load_factory, load_plugins
 
 INTERRUPTED: Final = 130
 
@@ -36,8 +38,6 @@ def _find_and_run(name: str, arguments: Sequence[str]) -> int:
     builtin = list_commands()
     if name in builtin and not builtin[name].replaceable:
         return _run(pkgutil.resolve_name(builtin[name].target), name, arguments)
-    from cronstable.plugin.errors import PluginError
-    from cronstable.plugin.manager import load_factory, load_plugins
 
     plugins = load_plugins(os.environ)
     if name in builtin and name not in plugins.cli_commands:

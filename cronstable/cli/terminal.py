@@ -5,17 +5,16 @@ import re
 import sys
 from collections.abc import Container, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 from msgspec import Struct
+lazy from rich.console import Console
+lazy from rich.text import Text
 
 from cronstable.model.job import Json
 from cronstable.model.printable import escape_line, format_moment, format_span, strip_controls
-
-if TYPE_CHECKING:
-    from rich.console import Console
-    from rich.text import Text
+lazy from cronstable.cli.table_layout import fit_table
 
 type Moment = Json | datetime
 """A timestamp of the API, a Unix time, or a datetime."""
@@ -63,8 +62,6 @@ def show_table(
 ) -> None:
     """Print a table that fits the terminal (see ``fit_table``). Without a terminal, print one plain line per row."""
     if is_terminal():
-        from rich.console import Console
-
         console = Console(highlight=False)
         for text in render_table(console, headings, rows, stack, flexible, optional):
             # The terminal wraps a name that is wider than itself, so the name can still be copied in one piece.
@@ -85,10 +82,6 @@ def render_table(
     optional: Container[str] = (),
 ) -> Iterator[Text]:
     """Yield the headings and each row as text for rich, which handles NO_COLOR itself."""
-    from rich.text import Text
-
-    from cronstable.cli.table_layout import fit_table
-
     table = [[Cell(heading, "bold") for heading in headings], *rows]
     return fit_table(
         console, [[Text(cell.text, cell.style) for cell in row] for row in table], stack, flexible, optional

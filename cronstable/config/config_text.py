@@ -4,6 +4,8 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Final
 
+lazy import yaml
+
 _PLAIN: Final = re.compile(r"[A-Za-z_/][\w/.:@-]*", re.ASCII)
 _NO_WRAPPING: Final = 1 << 30
 
@@ -14,7 +16,6 @@ def format_config(config: Mapping[str, object], *, verbatim: Collection[str] = (
     Text is quoted so that it keeps its type, and ``$`` is escaped. ``verbatim`` names the keys, at any depth, whose
     values the loader does not expand. For jobs with a command, pass ``("command", "shell")``.
     """
-    import yaml
 
     class Dumper(yaml.SafeDumper):
         def ignore_aliases(self, data: object) -> bool:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from cronstable.model.finding import Finding, Severity, format_key_path
 from cronstable.plugin.hints import INSTALL_WITH
+lazy from cronstable.plugin.install_command import merge_install_commands
 
 
 def format_findings(findings: Iterable[Finding], fmt: Literal["text", "json"] = "text") -> str:
@@ -29,7 +30,6 @@ def _format_lines(findings: Sequence[Finding]) -> Iterator[str]:
     if len(commands) < 2:
         yield from map(_format_line, findings)
         return
-    from cronstable.plugin.install_command import merge_install_commands
 
     for finding, hint, command in parts:
         yield _format_line(replace(finding, hint=hint) if command in commands else finding)

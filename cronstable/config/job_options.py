@@ -28,6 +28,7 @@ from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.hints import REPORTING_KEYS
 from cronstable.plugin.manager import Plugins
 from cronstable.system.text_files import read_leniently
+lazy from cronstable.config.validation.params import check_declarations
 
 _FIELD_BY_KEY: Final = {name: key.field for name, key in JOB_KEYS.items() if key.field is not None}
 _THRESHOLDS: Final = ("maxTimeSinceSuccessSeconds", "lateAfterSeconds", "maxRuntimeSeconds", "minRuntimeSeconds")
@@ -227,9 +228,6 @@ class OptionsBuilder(Struct):
         problems += check_output_texts(options)
         problems += check_skip_codes(options)
         if options.params:
-            # Imported late, because most configurations have no parameters.
-            from cronstable.config.validation.params import check_declarations
-
             problems += check_declarations(options.params)
         if options.on_nodes and options.cluster_policy is not ClusterPolicy.EVERY_NODE:
             message = f"needs `clusterPolicy: EveryNode`, because with `{options.cluster_policy}` any node may lead"

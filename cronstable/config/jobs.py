@@ -27,6 +27,9 @@ from cronstable.cron.lint import Remark
 from cronstable.model.finding import Finding, Problem, Severity
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.printable import is_printable
+lazy from cronstable.config.validation.params import check_arguments
+lazy from cronstable.config.validation.retries import check_retries
+lazy from cronstable.config.validation.runners import parse_runner
 
 _MACHINE_KEYS: Final = (("user",), ("group",), ("env_file",))
 _IDENTITY: Final = frozenset({"name", "command", "schedule"})
@@ -95,8 +98,6 @@ class JobCollector(Struct):
             schedule = schedule.with_calendars(calendars)
             problems += _to_problems(schedule.review_calendars(self.now))
         if "onFailure" in job.options.raw:
-            from cronstable.config.validation.retries import check_retries
-
             problems += check_retries(job.name, schedule.without_calendars, job.options)
         del self.unscheduled[job.name]
         self.replace(replace(job, schedule=schedule))
@@ -299,8 +300,6 @@ class JobCollector(Struct):
         """Return what the job runs, or None if its command is missing or invalid, and the problems found."""
         if self.composed.runners.isdisjoint(job):
             return _read_command(job.get("command"), options)
-        # Imported late, because most configurations have only commands.
-        from cronstable.config.validation.runners import parse_runner
 
         runner, problems = parse_runner(job, options, self.options)
         return _Action(runner.summary, runner.name, runner.settings), [_name_job(each, job) for each in problems]
@@ -372,8 +371,6 @@ def _describe_duplicate(name: str, file: str, other: tuple[str, int]) -> Problem
 def _check_retries(name: str, schedule: Schedule, options: JobOptions) -> list[Problem]:
     if "onFailure" not in options.raw or not options.enabled:
         return []
-    # Imported late, because most configurations have no retries.
-    from cronstable.config.validation.retries import check_retries
 
     return check_retries(name, schedule, options)
 
@@ -384,9 +381,6 @@ def _read_command(command: Json, options: JobOptions) -> tuple[_Action | None, l
     argv = command if isinstance(command, str) else tuple(str(word) for word in command)
     problems: list[Problem] = []
     if isinstance(argv, tuple) and options.params:
-        # Imported late, because most configurations have no parameters.
-        from cronstable.config.validation.params import check_arguments
-
         problems += check_arguments(options.params, argv)
     if (message := _check_command(argv)) is not None:
         return None, [*problems, Problem(("command",), message)]

@@ -44,6 +44,10 @@ from cronstable.plugin.descriptors import Section
 from cronstable.plugin.hints import SHARED_DEFAULTS
 from cronstable.plugin.manager import Plugins
 from cronstable.system.node_files import locate_default_store
+lazy from cronstable.config.crontabs.jobs import CrontabJobs
+lazy from cronstable.config.validation.admission import RuleBuilder
+lazy from cronstable.config.validation.imported_jobs import check_imported_jobs
+lazy from cronstable.config.validation.unknown_keys import add_plugin_hint, name_plugin_user
 
 _UNKNOWN_SCHEDULE: Final = "@daily"
 """Takes the place of a schedule with an unset variable in offline validation, so that other jobs find their parent."""
@@ -216,9 +220,6 @@ class _Loader(Struct):
 
     def _check_imported_jobs(self, node: str, own_host: str | None) -> None:
         if any(job.options.imported_from or not job.options.utc for job in self._list_enabled_yaml_jobs()):
-            # Imported late, because most configurations have no imported job.
-            from cronstable.config.validation.imported_jobs import check_imported_jobs
-
             check_imported_jobs(self.job_set, self.top.cluster, node, own_host, find_local_zone(self.environ))
 
     def _list_sections(self) -> Mapping[str, Section]:
@@ -282,8 +283,6 @@ class _Loader(Struct):
                 providers.append(provided)
         if not providers or self.findings.has_errors:
             return NO_RULES
-        # Imported late, because most configurations have no rules.
-        from cronstable.config.validation.admission import RuleBuilder
 
         cluster = self.top.cluster
         has_state = "state" in self.top.names
@@ -353,9 +352,6 @@ class _Loader(Struct):
         return FileDefaults()
 
     def _load_crontab(self, source: Source, text: str) -> None:
-        # Imported late, because most configurations have only YAML.
-        from cronstable.config.crontabs.jobs import CrontabJobs
-
         jobs = list(CrontabJobs(source.path, text, self.job_set))
         self._count_jobs(source, len(jobs))
         self.job_set.add_jobs(jobs)
@@ -395,9 +391,6 @@ class _Loader(Struct):
         raise LoadAborted
 
     def _explain(self, problem: Problem, root: Map) -> Problem:
-        # Imported late, because most files pass the schema.
-        from cronstable.config.validation.unknown_keys import add_plugin_hint, name_plugin_user
-
         problem = add_plugin_hint(problem, self.plugins, self.validator.composed, has_calendars=self.top.has_calendars)
         return name_plugin_user(problem, _list_jobs(root))
 

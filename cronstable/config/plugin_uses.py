@@ -17,6 +17,7 @@ from cronstable.model.finding import KeyPath
 from cronstable.model.job import Job
 from cronstable.plugin.hints import REPORTING_KEYS
 from cronstable.plugin.manager import Plugins, Provided
+lazy from cronstable.plugin.factories import find_import_error
 
 type _Keys = Iterator[tuple[Provided[Any], KeyPath]]
 """Features, each with the path of the key that selects it."""
@@ -46,8 +47,6 @@ def import_used(result: LoadResult, *, offline: bool) -> LoadResult:
     """Import what a valid configuration uses. Return the result with a finding for each failure."""
     if result.config is None or not result.config.plugin_uses:
         return result
-    # Imported late, because the smallest configurations use no plugin.
-    from cronstable.plugin.factories import find_import_error
 
     findings = Findings(offline)
     for use in result.config.plugin_uses:

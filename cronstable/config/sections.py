@@ -27,6 +27,7 @@ from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBa
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.hints import REQUIRED_PLUGINS
 from cronstable.plugin.manager import PluginInfo, Plugins
+lazy from cronstable.config.validation.required_plugins import check_required_plugins
 
 _NOT_SECTIONS: Final = frozenset({"jobs", "defaults", "include"})
 
@@ -203,9 +204,6 @@ class SectionLoader(Struct):
         self._report(source, problems, owner.distribution)
 
     def _check_required_plugins(self, source: Source, entries: Json) -> None:
-        # Imported late, because it loads a parser of versions.
-        from cronstable.config.validation.required_plugins import check_required_plugins
-
         if isinstance(entries, list):
             self._report(source, check_required_plugins(entries, self.plugins))
 

@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Literal
 
 from msgspec import Struct
+lazy from croniter import CroniterError, croniter
 
 type ColumnName = Literal["second", "minute", "hour", "day of month", "month", "day of week", "year"]
 """The name of a column, as shown in messages."""
@@ -273,9 +274,7 @@ def _suggest_values(column: ColumnName) -> str:
 
 @lru_cache(maxsize=4096)
 def _expand(column: ColumnName, text: str) -> int:
-    """Expand ``text`` to a bit mask. croniter is imported late, so that importing the public API stays fast."""
-    from croniter import CroniterError, croniter
-
+    """Expand ``text`` to a bit mask."""
     bounds = COLUMN_BOUNDS[column]
     try:
         values = croniter.expand(bounds.template.format(text))[0][bounds.index]

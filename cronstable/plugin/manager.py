@@ -42,6 +42,7 @@ from cronstable.plugin.errors import FactoryError, PluginError
 from cronstable.plugin.loaded import YIELDS, LoadedPlugin, identify_feature
 from cronstable.plugin.validate import check, is_first_party, validate_schemas
 from cronstable.plugin.validators import ARGUMENT_BY_HOOK, Validators, iterate_result
+lazy from cronstable.plugin.install_command import format_install_command
 
 __all__ = ["KEY", "PluginHealth", "PluginInfo", "Plugins", "Provided", "load_factory", "load_plugins"]
 
@@ -128,8 +129,6 @@ class Plugins(Struct, frozen=True):
             if plugin.distribution == known:
                 return f"plugin {plugin} provides it but is disabled by {DISABLED_VARIABLE}"
         if known is not None:
-            from cronstable.plugin.install_command import format_install_command
-
             host = next(iter(distributions(name="cronstable")), None)
             return f"{known} provides it{hints.INSTALL_WITH}{format_install_command(known, host, sys.executable)}"
         # A plugin that failed before it yielded anything could be the provider.

@@ -8,6 +8,9 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import TypeGuard
 
+lazy from jsonschema import Draft202012Validator
+lazy from jsonschema.exceptions import SchemaError
+
 from cronstable.plugin.descriptors import (
     API_VERSION,
     IMPORT_PREFIX,
@@ -82,10 +85,6 @@ def is_first_party(descriptor: Descriptor) -> bool:
 
 def validate_schemas(descriptor: Descriptor) -> None:
     """Check that a descriptor's schemas are valid, closed, self-contained and matched by their examples."""
-    # Imported late, because a command that only asks a node needs no schema.
-    from jsonschema import Draft202012Validator
-    from jsonschema.exceptions import SchemaError
-
     for where, schema in list_schemas(descriptor):
         _check_closed(where, schema)
         _check_self_contained(where, schema)

@@ -11,6 +11,7 @@ from typing import Final, Protocol
 
 import anyio
 from msgspec import Struct
+lazy import psutil
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import Threads
@@ -98,16 +99,12 @@ class ProcSource:
 
 
 class PsutilSource:
-    """Reads the processes of other systems. psutil is imported late, because Linux does not need it."""
+    """Reads the processes of other systems. Only they need psutil."""
 
     def list_pids(self) -> Iterable[int]:
-        import psutil
-
         return psutil.pids()
 
     def describe(self, pid: int) -> ProcessInfo | None:
-        import psutil
-
         with suppress(psutil.Error, *_UNREADABLE):
             process = psutil.Process(pid)
             is_running = process.status() != psutil.STATUS_ZOMBIE
@@ -115,8 +112,6 @@ class PsutilSource:
         return None
 
     def read_marks(self, pid: int) -> list[str]:
-        import psutil
-
         with suppress(psutil.Error):
             return _find_run_mark(psutil.Process(pid).environ())
         return []

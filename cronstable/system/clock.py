@@ -3,6 +3,7 @@
 import os
 import random
 import time
+lazy import asyncio
 
 from cronstable.model.clock import Instant, Seconds
 
@@ -30,8 +31,6 @@ class SystemClock:
 
     async def sleep(self, seconds: Seconds) -> None:
         """Sleep on the event loop's clock. It stops during suspend, so callers must read the time again."""
-        import asyncio  # Imported late, because validation reads the clock and must start quickly.
-
         await asyncio.sleep(seconds if seconds > 0 else 0)  # NaN counts as 0: it would corrupt the timer heap.
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
+lazy import ctypes
 
 _MOUNTS: Final = "/proc/self/mounts"
 _LEFT_TO_ROOT: Final = (OSError, ImportError)
@@ -116,8 +117,6 @@ def _act_as_owner(directory: Path) -> Iterator[int]:
 
     Unlike a later chown, this cannot give an existing file away, whatever the owner renames or links meanwhile.
     """
-    import ctypes
-
     set_user = ctypes.CDLL(None).setfsuid
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:

@@ -7,7 +7,10 @@ import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy import anyio
+lazy import httpx
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import HttpByteStream, HttpResponse, HttpStream
@@ -15,9 +18,6 @@ from cronstable.system.keepalive import PROBES, list_keepalive_options
 from cronstable.system.network import explain_connection_error
 from cronstable.system.proxies import Proxy, fall_back_on_http_proxy, find_proxy
 from cronstable.system.tls.trust import load_system_cas
-
-if TYPE_CHECKING:
-    import httpx
 
 LONGEST_LINE: Final = 1 << 20
 """The most bytes in one line of a streamed response."""
@@ -76,9 +76,6 @@ class HttpxClient:
         tls: ssl.SSLContext | None = None,
     ) -> HttpResponse:
         """Send a request. Raise ``OSError`` if no complete response arrives within ``timeout`` seconds."""
-        import anyio
-        import httpx
-
         try:
             with anyio.fail_after(timeout):
                 client = await self._client(url, tls)
@@ -102,8 +99,6 @@ class HttpxClient:
         """Send a request and stream the response line by line. ``timeout`` limits the wait for the headers."""
 
         async def send() -> httpx.Response:
-            import anyio
-
             client = await self._client(url, tls)
             # The caller decides how long to wait for lines.
             request = client.build_request(method, url, headers=dict(headers), content=content, timeout=None)
@@ -153,8 +148,6 @@ class ProxyClient:
         tls: ssl.SSLContext | None = None,
     ) -> HttpResponse:
         """See ``HttpxClient.request``."""
-        import anyio
-
         headers = {"user-agent": "cronstable", "accept": "*/*"} | {key.lower(): each for key, each in headers.items()}
         connection = self.create_connection()
         deadline = anyio.current_time() + timeout
@@ -199,9 +192,6 @@ class SingleConnection:
         """See ``HttpStreams.stream``."""
 
         async def send() -> httpx.Response:
-            import anyio
-            import httpx
-
             request = httpx.Request(method, url, headers=dict(headers), content=content)
             if request.url.userinfo:
                 request = next(httpx.BasicAuth(request.url.username, request.url.password).auth_flow(request))
@@ -220,8 +210,6 @@ class SingleConnection:
         return _open_stream(send, timeout)
 
     async def _get_transport(self, tls: ssl.SSLContext, proxy: Proxy | None) -> httpx.AsyncHTTPTransport:
-        import httpx
-
         if (tls, proxy) != self._route:
             await self.close()
             self._route = tls, proxy
@@ -251,9 +239,6 @@ async def _send_to_proxy(
     transport: httpx.AsyncHTTPTransport, request: httpx.Request, proxy: Proxy, timeout: Seconds
 ) -> httpx.Response:
     """Send a request through a proxy. Raise ``ProxyFault`` for a failure before the proxy could pass it on."""
-    import anyio
-    import httpx
-
     is_at_proxy = False
     opened = []
 
@@ -298,9 +283,6 @@ async def _open_stream(
     send: Callable[[], Awaitable[httpx.Response]], timeout: Seconds
 ) -> AsyncIterator[HttpByteStream]:
     """Yield the response of ``send``, which applies the timeout itself. Here, ``timeout`` limits the cleanup."""
-    import anyio
-    import httpx
-
     try:
         response = await send()
     except (httpx.HTTPError, httpx.InvalidURL) as error:
@@ -329,8 +311,6 @@ def _silence_loggers() -> None:
 
 
 def _create_transport(tls: ssl.SSLContext, probes: int, **options: Any) -> httpx.AsyncHTTPTransport:
-    import httpx
-
     _silence_loggers()
     return httpx.AsyncHTTPTransport(
         verify=tls, trust_env=False, socket_options=list_keepalive_options(probes), **options
@@ -338,8 +318,6 @@ def _create_transport(tls: ssl.SSLContext, probes: int, **options: Any) -> httpx
 
 
 def _create_client(tls: ssl.SSLContext) -> httpx.AsyncClient:
-    import httpx
-
     transport = _create_transport(tls, PROBES)
     client = httpx.AsyncClient(transport=transport, trust_env=False, follow_redirects=False)
     client.event_hooks["request"].append(_guard_handshake)
@@ -361,8 +339,6 @@ async def _guard_handshake(request: httpx.Request) -> None:
 
 
 async def _read_lines(response: httpx.Response) -> AsyncGenerator[bytes]:
-    import httpx
-
     rest = b""
     try:
         async for piece in response.aiter_bytes():
@@ -379,8 +355,6 @@ async def _read_lines(response: httpx.Response) -> AsyncGenerator[bytes]:
 
 async def _read_pieces(response: httpx.Response) -> AsyncGenerator[bytes]:
     """Implement ``HttpByteStream.pieces``. httpx accepts a cut gzip stream, and stops reading at a damaged one."""
-    import httpx
-
     encoding = response.headers.get("content-encoding", "").strip().lower()
     inflater = _Inflater(encoding) if encoding in ("gzip", "x-gzip", "deflate") else None
     try:
@@ -426,8 +400,6 @@ class _Inflater:
 
 
 def _to_os_error(error: Exception) -> OSError:
-    import httpx
-
     text = f"{type(error).__name__}: {error}"
     if isinstance(error, httpx.TimeoutException):
         return TimeoutError(text)

@@ -8,6 +8,7 @@ from typing import Final
 
 from cronstable.api import ConfigFragment, JsonSchema, ObserverProvider, Problem, Section, hookimpl
 from cronstable.builtin.sections import choice, define, flag, mapping, secret
+lazy from cronstable_builtin.check_ins.settings import check_monitor
 
 
 def _check_in(description: str) -> JsonSchema:
@@ -31,8 +32,6 @@ SCHEMA: Final[JsonSchema] = mapping(
 
 
 def _check(section: Section) -> Iterable[Problem]:
-    from cronstable_builtin.check_ins.settings import check_monitor
-
     return check_monitor(dict(section))
 
 

@@ -3,15 +3,14 @@
 import re
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import quote, urlsplit, urlunsplit
 
 from msgspec import Struct, structs
+lazy from jinja2 import Template, TemplateSyntaxError, meta
+lazy from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from cronstable.api import Json, Problem, SecretSource
-
-if TYPE_CHECKING:
-    from jinja2 import Template
 
 _TRUE: Final = frozenset({"true", "yes", "on", "y", "1"})
 _FALSE: Final = frozenset({"false", "no", "off", "n", "0"})
@@ -88,8 +87,6 @@ def check_monitor(section: dict[str, Json]) -> Iterator[Problem]:
 
 
 def _check_template(key: str, text: str) -> Problem | None:
-    from jinja2 import TemplateSyntaxError, meta
-
     path = (key,)
     known = RunVariables.__struct_fields__
     if not text.startswith(("/", "?", *_SCHEMES)):
@@ -109,8 +106,6 @@ def render_template(text: str, run: RunVariables) -> str:
 
 @lru_cache(maxsize=256)
 def _compile(text: str) -> Template:
-    from jinja2.sandbox import ImmutableSandboxedEnvironment
-
     environment = ImmutableSandboxedEnvironment(finalize=_encode)
     # The filter would encode a value twice.
     environment.filters["urlencode"] = lambda value: value

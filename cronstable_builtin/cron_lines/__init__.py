@@ -7,6 +7,7 @@ catch-up.
 from collections.abc import Iterable, Mapping, Sequence
 
 from cronstable.api import Job, Json, Problem, hookimpl
+lazy from cronstable_builtin.cron_lines.advisories import list_advisories
 
 
 @hookimpl
@@ -15,7 +16,5 @@ def cronstable_check_jobs(jobs: Sequence[Job], sections: Mapping[str, Mapping[st
     # The printed form of the import has no `importedFrom`, but it has `utc: false`.
     if not any(job.options.imported_from or not job.options.utc for job in jobs):
         return ()
-    # Imported late, because most configurations have no imported job.
-    from cronstable_builtin.cron_lines.advisories import list_advisories
 
     return list_advisories(jobs, sections.get("cluster", {}))

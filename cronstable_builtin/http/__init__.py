@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from cronstable.api import JobOptions, JsonSchema, Problem, RunnerBackend, Section, build_tls_schema, hookimpl
 from cronstable.builtin.sections import choice, define, flag, mapping, seconds, secret, string
+lazy from cronstable_builtin.http.settings import list_warnings, parse
 
 _STATUS: Final[JsonSchema] = {"type": "integer", "minimum": 200, "maximum": 599}
 _TEXT_OR_SECRET: Final[JsonSchema] = {**secret("Text or a secret"), "type": ["string", "object"]}
@@ -52,14 +53,10 @@ _HTTP: Final = mapping(
 
 
 def _parse_http(section: Section) -> object:
-    from cronstable_builtin.http.settings import parse
-
     return parse(section)
 
 
 def _check_http(settings: Any, options: JobOptions) -> Iterable[Problem]:
-    from cronstable_builtin.http.settings import list_warnings
-
     return list_warnings(settings, options)
 
 

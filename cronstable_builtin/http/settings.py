@@ -4,15 +4,14 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from msgspec import Struct
 
 from cronstable.api import InvalidSettings, JobOptions, Problem, Seconds, SecretSource, Severity, TlsFiles
-
-if TYPE_CHECKING:
-    from cronstable_builtin.http.variables import Body
+lazy from cronstable_builtin.http.body import check_body
+lazy from cronstable_builtin.http.variables import Body, mark_variables
 
 HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e]+")
 NOT_A_URL: Final = "must be a URL that begins with http:// or https:// and has no spaces"
@@ -108,9 +107,6 @@ def list_warnings(settings: HttpSettings, options: JobOptions) -> Iterator[Probl
 
 
 def _parse_body(text: str) -> Body:
-    # Imported late, because Jinja2 takes megabytes and many jobs have no body.
-    from cronstable_builtin.http.variables import mark_variables
-
     return mark_variables(text)
 
 
@@ -147,6 +143,4 @@ def _check(settings: HttpSettings) -> Iterator[Problem]:
 
 def _check_body(settings: HttpSettings) -> Iterator[Problem]:
     if settings.body is not None:
-        from cronstable_builtin.http.body import check_body
-
         yield from check_body(settings.body, settings.content_type, tuple(settings.secrets))

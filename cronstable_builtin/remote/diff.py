@@ -5,7 +5,7 @@ import os
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 from msgspec import Struct
@@ -35,11 +35,9 @@ from cronstable_builtin.remote.history.audit_text import Reach, format_command
 from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, node_options
 from cronstable_builtin.web.limits.job_limit import JobLimit
-
-if TYPE_CHECKING:
-    from cronstable.config import Config
-    from cronstable.config.model import Gap
-    from cronstable_builtin.remote.source_locations import KeyLocator
+lazy from cronstable.config import Config
+lazy from cronstable.config.model import Gap
+lazy from cronstable_builtin.remote.source_locations import KeyLocator
 
 DIFFERENT: Final = 3
 """The exit code for a difference."""
@@ -120,8 +118,6 @@ def diff_command(context: click.Context, path: str, node: NodeClient, as_json: b
     Exit code: 0 if no difference was found, 3 if there is one, 1 if the request fails or CONFIG is invalid, 2 for
     wrong usage.
     """
-    from cronstable_builtin.remote.source_locations import KeyLocator
-
     config = require_config(path, offline=True)
     refuse_gaps(path, list_time_gaps(config, (job.name for job in config.jobs if job.options.enabled)))
     running = node.get(DefinitionsJson, "/definitions")

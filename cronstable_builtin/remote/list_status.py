@@ -7,6 +7,9 @@ from itertools import accumulate
 from typing import Final
 
 import click
+lazy from rich.console import Console, Group
+lazy from rich.live import Live
+lazy from rich.text import Text
 
 from cronstable.cli.schedule_tools import Length, read_clock
 from cronstable.cli.terminal import (
@@ -200,10 +203,6 @@ class _StatusView:
 
 def _watch(context: click.Context, view: _StatusView, interval: float) -> None:
     """Refresh a full-screen status display that shows as many jobs as fit."""
-    from rich.console import Console, Group
-    from rich.live import Live
-    from rich.text import Text
-
     console = Console(highlight=False)
     with Live(console=console, auto_refresh=False, screen=True) as live:
         while True:

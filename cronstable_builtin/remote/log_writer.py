@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import TextIO
 
 import click
+lazy from rich.cells import set_cell_size
 
 from cronstable.cli.terminal import sanitize
 from cronstable.model.printable import strip_controls
@@ -53,8 +54,6 @@ class LineWriter:
             for text in texts:
                 click.echo(strip_controls(text), err=True)
         elif texts:
-            from rich.cells import set_cell_size
-
             text = "  ".join(map(strip_controls, texts)).expandtabs()
             click.echo(set_cell_size(text, shutil.get_terminal_size().columns - 1).rstrip(), err=True, nl=False)
             self._is_drawn = True

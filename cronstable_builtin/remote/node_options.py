@@ -25,6 +25,7 @@ from cronstable_builtin.remote.client import (
     read_token,
 )
 from cronstable_builtin.remote.error_hints import add_hints
+lazy from cronstable.cli.loading import create_loader, load_plugins_and_warn, load_section
 
 URL_VARIABLE: Final = "CRONSTABLE_URL"
 TOKEN_VARIABLE: Final = "CRONSTABLE_TOKEN"
@@ -119,8 +120,6 @@ def select_node(*, url: str | None, socket: str | None, config: str | None, toke
 
 def _read_web_section(path: str) -> tuple[str, Mapping[str, Json], str | None]:
     """Return a configuration's first address, its section ``web``, and the file of its certificate."""
-    from cronstable.cli.loading import load_section
-
     config = load_section(path, "web").config
     if config is None or "web" not in config.sections or "${" in str(config.sections["web"].get("listen")):
         config = require_config(path)  # Its findings may say why.
@@ -214,7 +213,5 @@ def _find_tags_by_job(context: click.Context) -> dict[str, Sequence[str]]:
 
 
 def _load_tags_by_job(path: str | None) -> dict[str, Sequence[str]]:
-    from cronstable.cli.loading import create_loader, load_plugins_and_warn
-
     result = create_loader(path or DEFAULT_CONFIG, load_plugins_and_warn(lambda _: None))()
     return {} if result.config is None else {job.name: job.options.tags for job in result.config.jobs}

@@ -1,7 +1,4 @@
-"""Finds the processes of runs, and measures their memory so that a shared page counts once. All calls block.
-
-psutil is imported late, because most daemons never measure a job.
-"""
+"""Finds the processes of runs, and measures their memory so that a shared page counts once. All calls block."""
 
 import os
 import re
@@ -10,6 +7,8 @@ from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+
+lazy import psutil
 
 from cronstable_builtin.resources.process_facts import read_parent, read_sizes
 
@@ -42,8 +41,6 @@ class ProcessTracker:
 
     def _list_sessions(self) -> dict[int, int]:
         """Return the session of each process, by pid. The daemon's own session is left out."""
-        import psutil
-
         sessions = {}
         own = os.getsid(0)
         for pid in psutil.pids():
@@ -54,8 +51,6 @@ class ProcessTracker:
 
     def _add_new(self, sessions: Mapping[int, int], runs: Mapping[int, str]) -> None:
         """Note the parent of each new process, and the run of each new process that has lost its parent."""
-        import psutil
-
         alive = {pid: parent for pid, parent in self._parents.items() if pid in sessions}
         self._parents = {pid: parent if parent in sessions else 0 for pid, parent in alive.items()}
         new = sessions.keys() - self._parents.keys()
@@ -92,8 +87,6 @@ def _drop_ended(owners: Mapping[int, str], alive: Container[int], run_ids: Conta
 
 def _trace_orphan(pid: int, sessions: Mapping[int, int], commands: Mapping[str, int]) -> str | None:
     """Return the run that a process names in its environment, if that run can have made the process's session."""
-    import psutil
-
     session = sessions[pid]
     if session != pid and session in sessions:
         return None  # The session's leader decides whose it is.

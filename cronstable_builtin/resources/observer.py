@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 import anyio
 from anyio.abc import TaskGroup
 from msgspec import Struct, field
+lazy import psutil
 
 from cronstable.api import (
     Job,
@@ -56,9 +57,6 @@ def parse_sampling(keys: Mapping[str, Json]) -> SamplingSettings | None:
 
 def sample_tree(pid: int) -> Usage | None:
     """Measure a process and its descendants. The CPU time of a reaped child counts for its parent."""
-    # Imported late, because most daemons never sample a job.
-    import psutil
-
     user = system = 0.0
     rss = found = 0
     for member in list_tree(pid):

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
+lazy import psutil
 
 _UNREADABLE: Final = (FileNotFoundError, ProcessLookupError, PermissionError)
 
@@ -24,8 +25,6 @@ class Sizes(Struct, frozen=True):
 
 def read_parent(pid: int) -> int | None:
     """Return the pid of a process's parent, or None if the process is gone or hidden."""
-    import psutil
-
     with suppress(psutil.Error, *_UNREADABLE):
         if sys.platform != "linux":
             return psutil.Process(pid).ppid()
@@ -35,8 +34,6 @@ def read_parent(pid: int) -> int | None:
 
 def read_sizes(pid: int) -> Sizes | None:
     """Return the sizes of a process, or None if it is gone or hidden, or an exec has not loaded its code yet."""
-    import psutil
-
     with suppress(psutil.Error, *_UNREADABLE):
         if sys.platform != "linux":
             info = psutil.Process(pid).memory_info()
@@ -51,8 +48,6 @@ def read_sizes(pid: int) -> Sizes | None:
 
 def list_tree(root: int) -> list[int]:
     """Return the pids of a process and its descendants."""
-    import psutil
-
     children: dict[int | None, list[int]] = {}
     for pid in psutil.pids():
         children.setdefault(read_parent(pid), []).append(pid)

@@ -4,20 +4,24 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final, TextIO
+from typing import Final, TextIO
 
 import click
+lazy from rich.console import Console
+lazy from rich.table import Table
+lazy from rich.text import Text
 
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK, USAGE
 from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable.cli.schedule_tools import Length, parse_start
 from cronstable.model.printable import format_count
 from cronstable.plugin.descriptors import Capability
-
-if TYPE_CHECKING:
-    from cronstable.config import ClusterConfig, Config
-    from cronstable.config.model import Gap
-    from cronstable_builtin.simulator.public import Counts, Kind, Result, Setup
+lazy from cronstable.config import ClusterConfig, Config
+lazy from cronstable.config.model import Gap
+lazy from cronstable.engine.claims.values import CatchUpMode
+lazy from cronstable_builtin.simulator import public
+lazy from cronstable_builtin.simulator import years as simulated
+lazy from cronstable_builtin.simulator.public import Counts, Kind, Result, Setup
 
 FAULTS: Final = ("kill", "pause", "partition", "clock", "store")
 BACKENDS: Final = ("filesystem", "etcd", "kubernetes", "none")
@@ -77,8 +81,6 @@ def simulate_command(
 
     Exit code: 0 if every invariant held, 1 after a violation, 2 if the configuration or options cannot be simulated.
     """
-    from cronstable_builtin.simulator import public
-
     if (config := _load(path)) is None:
         return USAGE
     if backend == EACH and years is None:
@@ -116,8 +118,6 @@ def simulate_command(
 
 
 def _simulate_years(setup: Setup, years: float, backends: Sequence[str], path: str, *, as_json: bool) -> int:
-    from cronstable_builtin.simulator import years as simulated
-
     setups = simulated.split_into_months(setup, years, backends)
     done = []
     for month in simulated.run(setups, processes=2):
@@ -148,8 +148,6 @@ def _simulate_years(setup: Setup, years: float, backends: Sequence[str], path: s
 
 
 def _parse_faults(text: str) -> tuple[Kind, ...]:
-    from cronstable_builtin.simulator.public import Kind
-
     names = [name.strip() for name in text.split(",") if name.strip()]
     if names == ["all"]:
         return tuple(Kind)
@@ -182,9 +180,6 @@ def _load(path: str) -> Config | None:
 
 def _build_setup(config: Config, backend: str | None) -> Setup:
     """Return a simulation setup with the jobs and cluster settings of ``config``."""
-    from cronstable.engine.claims.values import CatchUpMode
-    from cronstable_builtin.simulator.public import Setup
-
     chosen = backend or _choose_backend(config.cluster)
     section: Mapping[str, object] = config.cluster.section if config.cluster is not None else {}
     configured = config.cluster.backend.name if config.cluster is not None else NONE
@@ -265,9 +260,6 @@ def _summarize(counts: Counts) -> dict[str, object]:
 
 
 def _print(result: Result, shrunk: Result | None, path: str) -> None:
-    from rich.console import Console
-    from rich.text import Text
-
     console = Console(highlight=False, soft_wrap=True)
     setup = result.setup
     election = "no election: every node starts every job" if setup.backend == NONE else f"backend {setup.backend}"
@@ -294,10 +286,6 @@ def _print(result: Result, shrunk: Result | None, path: str) -> None:
 
 
 def _print_table(rows: Sequence[tuple[str, str]]) -> None:
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
-
     table = Table(box=None, pad_edge=False, show_header=False)
     for label, value in rows:
         table.add_row(Text(label), Text(value, justify="right"))

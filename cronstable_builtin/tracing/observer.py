@@ -8,13 +8,13 @@ from collections.abc import AsyncIterator, Mapping, MutableMapping
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
-from typing import TYPE_CHECKING
+
+lazy from opentelemetry.propagators.composite import CompositePropagator
+lazy from opentelemetry.sdk.trace import TracerProvider
+lazy from opentelemetry.trace import Span, StatusCode, set_span_in_context
+lazy from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from cronstable.api import Job, Observer, ObserverContext, Outcome, RunKey, RunRecord, Seconds
-
-if TYPE_CHECKING:
-    from opentelemetry.sdk.trace import TracerProvider
-    from opentelemetry.trace import Span
 
 ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
 PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
@@ -86,9 +86,6 @@ class RunSpans(Observer):
     """Opens a span for each run. Spans are children of the daemon's own ``TRACEPARENT``, if it has one."""
 
     def __init__(self, provider: TracerProvider, environ: Mapping[str, str]) -> None:
-        from opentelemetry.propagators.composite import CompositePropagator
-        from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
-
         self._provider = provider
         self._tracer = provider.get_tracer("cronstable")
         is_off = "none" in _read_list(environ, "OTEL_PROPAGATORS")
@@ -99,8 +96,6 @@ class RunSpans(Observer):
 
     def on_starting(self, job: Job, key: RunKey, variables: MutableMapping[str, str]) -> None:
         """Start the span of a run, and add the environment variables that carry its context."""
-        from opentelemetry.trace import set_span_in_context
-
         span = self._tracer.start_span(
             f"run {job.name}",
             context=self._parent,
@@ -119,8 +114,6 @@ class RunSpans(Observer):
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         """End the span of a run. A run that never started has no outcome attribute."""
-        from opentelemetry.trace import StatusCode
-
         span = self._spans.pop(key.run_id, None)
         if span is None:
             return

@@ -38,6 +38,7 @@ from cronstable.plugin.manager import Plugins
 from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable_builtin.trial.output import TerminalSink
+lazy from cronstable_builtin.http.runner import HttpRunner
 
 _JUDGES: Final = ("memory-limit",)
 """The observers that can fail a run. The others send messages."""
@@ -131,8 +132,6 @@ class Trial:
         job = self._job
         if job.runner != "http":
             return None
-        # Imported late, because Jinja2 is slow to load.
-        from cronstable_builtin.http.runner import HttpRunner
 
         runner = await self._factories.create(job.runner, job.runner_settings)
         if not isinstance(runner, HttpRunner):

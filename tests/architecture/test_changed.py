@@ -17,7 +17,7 @@ def in_the_checkout(repo, monkeypatch):
         ("cronstable/engine/journal/active.py", "scenarios/stories unit/engine/journal"),
         ("cronstable_builtin/repairs/confirmer.py", "scenarios/audit scenarios/repairs unit/builtin/repairs"),
         ("cronstable/engine/missed/README.md", "architecture/test_docs.py architecture/test_links.py"),
-        ("cronstable/api.pyi", "architecture/test_public_surface.py architecture/test_released_surfaces.py"),
+        ("cronstable/api.py", "architecture/test_public_surface.py architecture/test_released_surfaces.py"),
         ("packaging/ansible/deploy.yml", "packaging/test_role.py"),
         ("packaging/ansible/roles/cronstable/module_utils/cronstable_role/plan.py", "packaging/test_role.py"),
         ("tests/scenarios/retry/world.py", "scenarios/retry"),

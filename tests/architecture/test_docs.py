@@ -5,6 +5,7 @@ import inspect
 import os
 import re
 import runpy
+from annotationlib import Format
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC
 from pathlib import Path
@@ -126,7 +127,7 @@ def test_every_hook_is_documented_with_its_exact_signature() -> None:
     hooks = {name: value for name, value in vars(hookspecs).items() if name.startswith("cronstable_")}
     assert len(hooks) == 13
     for name, hook in hooks.items():
-        signature = str(inspect.signature(hook)).replace("'", "")
+        signature = inspect.signature(hook, annotation_format=Format.STRING).format(quote_annotation_strings=False)
         assert f"`{name}{signature}`" in text
 
 

@@ -1,4 +1,4 @@
-"""The stub of ``cronstable.api``, its aliases, and the example of each hook."""
+"""The names of ``cronstable.api``, its aliases, and the example of each hook."""
 
 import ast
 import inspect
@@ -20,10 +20,10 @@ HOOKS: dict[str, Callable[..., object]] = {
 }
 
 
-def test_the_stub_exports_every_name_to_type_checkers() -> None:
-    stub = ast.parse(Path(cronstable.api.__file__).with_suffix(".pyi").read_bytes())
-    exported = [node.name for node in ast.walk(stub) if isinstance(node, ast.alias) and node.asname == node.name]
-    assert sorted(exported) == cronstable.api.__all__ == dir(cronstable.api)
+def test_every_name_is_imported_lazily_and_exported_to_type_checkers() -> None:
+    imports = [node for node in ast.parse(inspect.getsource(cronstable.api)).body if isinstance(node, ast.ImportFrom)]
+    exported = [alias.name for node in imports for alias in node.names if node.is_lazy and alias.asname == alias.name]
+    assert sorted(exported) == cronstable.api.__all__
 
 
 @pytest.mark.parametrize(

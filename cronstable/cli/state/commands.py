@@ -11,6 +11,8 @@ from typing import Final
 
 import anyio
 import click
+lazy from rich.console import Console
+lazy from rich.progress import Progress
 
 from cronstable.cli.loading import load_once
 from cronstable.cli.registry import DEFAULT_CONFIG
@@ -388,9 +390,6 @@ def _run_on_store(path: str, work: Work) -> None:
 @contextmanager
 def _show_progress(title: str, total: int | None) -> Iterator[Callable[[], None]]:
     """Show a progress bar if stderr is a terminal. Yield a function that advances it by one step."""
-    from rich.console import Console
-    from rich.progress import Progress
-
     console = Console(stderr=True)
     with Progress(console=console, disable=not console.is_terminal, transient=True) as progress:
         yield partial(progress.advance, progress.add_task(title, total=total))

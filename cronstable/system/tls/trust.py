@@ -13,6 +13,8 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+lazy import certifi
+
 UNKNOWN_ISSUER: Final = frozenset({2, 18, 19, 20, 21})
 """OpenSSL's codes for a certificate that leads to no trusted CA."""
 
@@ -104,8 +106,6 @@ def _list_paths(with_certifi: bool) -> list[str]:
     """Return the files and folders of CAs, each once."""
     paths = _list_system_paths() + [path for _, path in _read_variables(with_certifi)]
     if with_certifi:
-        import certifi
-
         paths.append(certifi.where())
     return list({os.path.realpath(path): path for path in paths}.values())
 

@@ -8,6 +8,9 @@ from typing import Final
 
 import click
 from msgspec import Struct
+lazy from rich.console import Console
+lazy from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
+lazy from rich.text import Text
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import format_rfc3339
@@ -321,9 +324,6 @@ def _show_progress(job: str, total: int, zone: tzinfo | None) -> Iterator[Callab
     if not is_terminal():
         yield lambda event, done: click.echo(f"[{done}/{total}] {_format_event(event)}")
         return
-    from rich.console import Console
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
-    from rich.text import Text
 
     columns = TextColumn("{task.description}", markup=False), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn()
     with Progress(*columns, console=Console(highlight=False)) as progress:

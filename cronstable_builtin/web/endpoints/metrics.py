@@ -16,6 +16,8 @@ from typing import Any, Final
 
 from aiohttp import web
 from msgspec import Struct
+lazy from prometheus_client import core, exposition
+lazy from prometheus_client.openmetrics import exposition as open_metrics
 
 from cronstable.api import Histogram, HostSnapshot, make_judge
 from cronstable_builtin.web.documents import metric_samples
@@ -151,9 +153,6 @@ class _PageRenderer:
 
     def _encode(self, samples: Iterable[Sample]) -> bytes:
         # Imported at the first scrape, which saves memory in daemons that are never scraped.
-        from prometheus_client import core, exposition
-        from prometheus_client.openmetrics import exposition as open_metrics
-
         types = {
             "counter": core.CounterMetricFamily,
             "gauge": core.GaugeMetricFamily,

@@ -9,6 +9,7 @@ import socket
 import sys
 import weakref
 from typing import Any, Final
+lazy import resource  # not available on Windows
 
 from cronstable.api import Clock
 from cronstable_builtin.web.server.throttled_warning import ThrottledWarning
@@ -22,7 +23,6 @@ def compute_max_connections() -> int:
     """Return the connection limit: ``MAX_CONNECTIONS``, but at most half of the open file limit."""
     if sys.platform == "win32":
         return MAX_CONNECTIONS
-    import resource  # not available on Windows
 
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return max(1, min(MAX_CONNECTIONS, soft // 2))

@@ -5,6 +5,7 @@ import errno
 import math
 import os
 from typing import Final
+lazy import fcntl  # Windows lacks it.
 
 from cronstable.api import Clock, FileSystem, Seconds
 from cronstable_fs import disk
@@ -142,6 +143,4 @@ class StoreFiles:
 
 
 def _set_flags(fd: int, flags: int) -> None:
-    import fcntl  # Windows lacks it.
-
     fcntl.fcntl(fd, fcntl.F_SETFL, flags)

@@ -1,12 +1,11 @@
 """Samples this node's CPU and memory usage, which its peers display."""
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy import psutil
 
 from cronstable.api import Host, Seconds
-
-if TYPE_CHECKING:
-    import psutil
 
 SAMPLE_TIMEOUT: Final[Seconds] = 5.0
 
@@ -28,8 +27,6 @@ class NodeLoad:
             return None
 
     def _read_psutil(self) -> Mapping[str, float]:
-        import psutil
-
         # A Process measures CPU usage since its previous call, so it must be reused.
         process = self._process = self._process or psutil.Process()
         memory = psutil.virtual_memory()

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import anyio
 from msgspec import Struct
+lazy from fsspec.asyn import sync
 
 from cronstable.api import Host, InvalidSettings, Seconds, describe_cas, export_system_cas
 from cronstable_logs.failures import StoreFailure, describe, find_code
@@ -129,8 +130,6 @@ class Connection:
 
     def _disconnect(self, files: Any) -> None:
         if files is not None and self._is_s3:
-            from fsspec.asyn import sync
-
             with _hide_errors(self._cas):
                 sync(files.loop, files.s3.close)
 

@@ -9,6 +9,7 @@ from importlib.util import find_spec
 from typing import Any, Final
 
 from msgspec import Struct
+lazy from fsspec.registry import known_implementations, registry
 
 from cronstable.api import InvalidSettings, Problem, Seconds, SecretSource, Section
 from cronstable_logs.schema import S3_KEYS, URL_KEYS
@@ -136,8 +137,6 @@ def _check_package(scheme: str) -> Problem | None:
     """Return the problem of an unknown scheme. Raise that of a missing package, so that ``--offline`` can skip it."""
     package = "s3fs"
     if scheme not in S3_SCHEMES:
-        from fsspec.registry import known_implementations, registry
-
         if scheme in registry:
             return None
         if scheme not in known_implementations:

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from cronstable.api import InvalidSettings, Problem, Seconds, SecretSource, Section
+lazy from cronstable_notify_apprise.services import WrongUrl, open_service
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,9 +38,6 @@ def split_urls(secret: str) -> dict[str, int]:
 # Cached, because thousands of jobs can inherit one section.
 @lru_cache(maxsize=64)
 def _check_urls(secret: str) -> tuple[Problem, ...]:
-    # Imported late, because Apprise is slow to load and takes megabytes.
-    from cronstable_notify_apprise.services import WrongUrl, open_service
-
     urls = split_urls(secret)
     problems = [] if urls else [Problem(("url", "value"), "the secret holds no URL", hint="write one URL per line")]
     for url, line in urls.items():

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cronstable.api import InvalidSettings, Json, Problem, Seconds, SecretSource, Section
+lazy from cronstable_notify_webhook.body import find_syntax_error, find_variables
 
 _HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _RESERVED_HEADERS: Final = frozenset({"content-type", "content-length", "host", "transfer-encoding"})
@@ -53,9 +54,6 @@ def parse(section: Section) -> WebhookSettings | None:
         problems.append(Problem(("contentType",), "is not a media type", hint="for example application/json"))
     body, timeout = section.get("body"), section.get("timeout")
     if isinstance(body, str):
-        # Imported late, because Jinja2 takes megabytes and most sections have no template.
-        from cronstable_notify_webhook.body import find_syntax_error
-
         error = find_syntax_error(body)
         if error is not None:
             problems.append(Problem(("body",), error))
@@ -77,7 +75,6 @@ def list_variables(settings: WebhookSettings) -> set[str]:
     """Return the variables of the request's body."""
     if settings.body is None:
         return set() if settings.method in BODYLESS_METHODS else {"subject", "short_message"}
-    from cronstable_notify_webhook.body import find_variables
 
     return find_variables(settings.body)
 

@@ -1,24 +1,11 @@
 """Runs a job once across servers, without a daemon: the command ``cronstable once``, and ``Once`` for Python."""
 
 from collections.abc import Iterable
-from importlib import import_module
-from typing import TYPE_CHECKING
 
 from cronstable.api import CliCommand, hookimpl
-
-if TYPE_CHECKING:
-    from cronstable_once.claim import Run
-    from cronstable_once.guard import Once
-    from cronstable_once.times import CallRefused
-else:
-
-    def __getattr__(name: str) -> object:
-        """Import a public name on first use, because every cronstable command loads this module for its hook."""
-        module = {"CallRefused": "times", "Once": "guard", "Run": "claim"}.get(name)
-        if module is None:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(import_module(f"{__name__}.{module}"), name)
-
+lazy from cronstable_once.claim import Run
+lazy from cronstable_once.guard import Once
+lazy from cronstable_once.times import CallRefused
 
 __all__ = ["CallRefused", "Once", "Run"]
 

@@ -25,6 +25,7 @@ from cronstable_once.listing import Row, format_table, read_rows
 from cronstable_once.records import Outcome
 from cronstable_once.request import Request, build_request, normalize_name
 from cronstable_once.times import DEFAULT_TOLERANCE, CallRefused, format_time
+lazy from cronstable_once.supervisor import Supervisor
 
 UNAVAILABLE: Final = 75
 REFUSED: Final = 78
@@ -196,7 +197,6 @@ def _run(request: Request, config: str, command: Sequence[str]) -> int:
         return 0
     gc.enable()
     # A loser does not pay for importing psutil.
-    from cronstable_once.supervisor import Supervisor
 
     with closing(child.GroupProbe()) as probe:
         supervisor = Supervisor(signals, probe, configured.clock)

@@ -6,6 +6,8 @@ from difflib import get_close_matches
 from typing import Final
 from urllib.parse import unquote
 
+lazy from psycopg import Error, pq
+
 from cronstable.api import Problem
 
 _URL: Final = re.compile(r"postgres(?:ql)?://(?:[^@/]*@)?(?P<hosts>[^@/?]*)(?:/[^@?]*)?(?:\?(?P<query>[^@]*))?")
@@ -73,8 +75,6 @@ def _check_form(url: str, parts: re.Match[str] | None) -> str | None:
 
 def _check_parameters(pairs: list[str], *, has_tls: bool) -> Iterator[Problem]:
     # The names depend on libpq's version. A URL without parameters is validated without this slow import.
-    from psycopg import Error, pq
-
     known = [option.keyword.decode() for option in pq.Conninfo.parse(b"")]
     values: dict[str, str] = {}
     for number, pair in enumerate(pairs, 1):

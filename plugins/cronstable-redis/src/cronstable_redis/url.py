@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
+lazy import ssl
 
 from msgspec import Struct
 
@@ -34,21 +35,15 @@ def _match(pattern: str, text: str) -> str:
 
 
 def _parse_flags(text: str) -> int:
-    import ssl  # Imported late, because every validation loads this module.
-
     return sum({ssl.VerifyFlags[name] for name in re.findall(r"\w+", text)})
 
 
 def _check_ciphers(text: str) -> str:
-    import ssl
-
     ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).set_ciphers(text)
     return text
 
 
 def _check_certificates(text: str) -> str:
-    import ssl
-
     ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=text)
     return text
 

@@ -11,6 +11,7 @@ from cronstable.api import Exclusion
 from cronstable_calendars.ical.components import Damaged
 from cronstable_calendars.ical.events import Event, to_series_limit
 from cronstable_calendars.ical.rules import Rule, sample_rule
+lazy from cronstable_calendars.ical.repetitions import list_repetitions
 
 MAX_REPETITIONS: Final = 200_000
 """Maximum repetitions of all events, from their first one to the horizon."""
@@ -52,7 +53,6 @@ def expand(events: Iterable[Event], year: int) -> tuple[list[Exclusion], date | 
     if not all_series:
         return exclusions, None
     # The library takes longer to import than a small file takes to read.
-    from cronstable_calendars.ical.repetitions import list_repetitions
 
     horizon = datetime(_choose_horizon(all_series, year), 1, 1)
     is_cut = False
