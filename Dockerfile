@@ -1,5 +1,5 @@
 # The cronstable image. See docs/install/one-machine.md.
-ARG PYTHON_IMAGE=python:3.13-slim
+ARG PYTHON_IMAGE=python:3.15-slim
 
 FROM ${PYTHON_IMAGE} AS build
 # Folders of plugins/ without "cronstable-", such as "etcd notify-webhook". "all" takes every one, "" none.

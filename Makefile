@@ -1,7 +1,9 @@
 # CI runs `make test` and `make test-slow`. Both work on a fresh checkout. `make help` lists the other targets.
-# PYTHON is the interpreter for .venv, `make install` and `make compare`, version 3.11 or newer.
+# PYTHON is the interpreter for .venv, `make install` and `make compare`, version 3.15 or newer.
 
-PYTHON ?= python3
+IS_NEW_ENOUGH := -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null
+# The system's python3 is often older.
+PYTHON ?= $(shell python3 $(IS_NEW_ENOUGH) && echo python3 || echo python3.15)
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
@@ -9,7 +11,7 @@ PLUGIN_PROJECTS := $(sort $(wildcard plugins/*/pyproject.toml))
 PLUGIN_DIRS := $(PLUGIN_PROJECTS:/pyproject.toml=)
 SOURCES := cronstable cronstable_builtin $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
-CHECK_PYTHON := $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed: make PYTHON=...")'
+CHECK_PYTHON = $(PYTHON) $(IS_NEW_ENOUGH) || { echo "Python 3.15 or newer is needed: install it, or name it with PYTHON=..." >&2; exit 1; }
 PIP := $(BIN)/python -m pip
 # Most installed modules are never imported, so pip does not compile them.
 PIP_INSTALL := install --quiet --disable-pip-version-check --no-compile
@@ -46,11 +48,9 @@ install: ## install or upgrade cronstable for you, or as root for all; takes PLU
 venv: $(READY) ## create .venv, or complete it; it is updated when a pyproject.toml changes
 
 # A working environment is kept, because `uv sync` may have made it. One that uv has made may lack pip.
-# An older pip cannot read [dependency-groups], and takes twice as long.
 $(READY): pyproject.toml $(PLUGIN_PROJECTS)
-	test -x $(BIN)/python || { $(CHECK_PYTHON) && $(PYTHON) -m venv --clear $(VENV); }
+	$(BIN)/python $(IS_NEW_ENOUGH) || { $(CHECK_PYTHON); $(PYTHON) -m venv --clear $(VENV); }
 	$(PIP) --version >/dev/null 2>&1 || $(BIN)/python -m ensurepip
-	$(PIP) $(PIP_INSTALL) 'pip>=25.1'
 	$(PIP) $(PIP_INSTALL) --group dev
 	$(PIP) $(PIP_INSTALL) --no-build-isolation -e . $(addprefix -e ./,$(PLUGIN_DIRS))
 	touch $@
@@ -292,7 +292,7 @@ MANUAL := build/manual
 
 $(ZENSICAL)/bin/zensical: $(READY)
 	$(BIN)/python -m venv --without-pip $(ZENSICAL)
-	$(PIP) --python $(ZENSICAL) $(PIP_INSTALL) 'zensical>=0.1.6,<0.2'
+	$(PIP) --python $(ZENSICAL) $(PIP_INSTALL) 'zensical>=0.1.9,<0.2'
 	touch $@
 
 site: $(ZENSICAL)/bin/zensical ## build the manual as a website in build/manual/html; it fails on a broken link

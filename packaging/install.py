@@ -173,7 +173,7 @@ def check_replaceable(layout: Layout) -> None:
 
 
 def build(environment: Path, requirements: Sequence[str]) -> None:
-    run(sys.executable, "-m", "venv", environment, remedy="install Python's venv module, as in python3-venv")
+    run(sys.executable, "-m", "venv", environment, remedy="install Python's venv module, as in python3.15-venv")
     pip = ("-m", "pip", "install", "--quiet", "--disable-pip-version-check")
     remedy = "pip has failed; check the network, and name an added package in PACKAGES if its source has moved"
     run(environment / "bin/python", *pip, *requirements, remedy=remedy)
@@ -272,7 +272,7 @@ def print_service_steps() -> None:
             print(f"  sudo install -D -m 644 packaging/needrestart/cronstable.conf {NEEDRESTART_EXEMPTION}")
     python = Path(sys.executable).resolve()
     if not all(folder.stat().st_mode & 0o001 for folder in python.parents):
-        print(f"\nOther users cannot run {python}. For a service, install again with PYTHON=/usr/bin/python3.")
+        print(f"\nOther users cannot run {python}. For a service, install again with a PYTHON outside a home folder.")
 
 
 def main(variables: Mapping[str, str]) -> None:

@@ -14,13 +14,9 @@ concurrency:
 
 jobs:
   quick:
-    name: make test on Python ${{ matrix.python }}
+    name: make test
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.14"]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -28,7 +24,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - run: make test
 
   full:
@@ -40,13 +36,16 @@ jobs:
       # The tests leave orphans for init to reap, and start a Docker engine in namespaces of their own.
       options: --init --privileged
     steps:
-      - name: Install git, so that the checkout has its history
+      - name: Install git for the history, and what setup-micromamba needs
         run: |
           apt-get update -qq
-          apt-get install -y -qq --no-install-recommends ca-certificates git
+          apt-get install -y -qq --no-install-recommends bzip2 ca-certificates curl git
           git config --system --add safe.directory '*'
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run

@@ -126,7 +126,7 @@ class _TlsConnection(_TcpConnection):
         self._connect_with(load_system_cas())
 
     def _connect_with(self, context: ssl.SSLContext) -> None:
-        # Python 3.13's strict mode rejects a private CA without a key identifier.
+        # The strict mode rejects a private CA without a key identifier.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         super().connect()
         self.sock = context.wrap_socket(self.sock, server_hostname=self.host)

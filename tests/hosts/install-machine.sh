@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Build the file system of a bare Debian 12 with systemd and sshd. Needs root on Debian 12.
+# Build the file system of a bare Debian 12 with systemd, sshd and the daemon's Python.
+# Needs root on Debian 12, and micromamba.
 # Usage: install-machine.sh FOLDER
 # The machines reach no mirror, so their apt gets a local repository with the packages that the manual installs.
 set -euo pipefail
@@ -25,4 +26,5 @@ unshare --mount --pid --fork --mount-proc mmdebstrap --quiet --variant=apt \
 (cd "$root/srv/apt" && apt-ftparchive packages . >Packages)
 rm -f "$root"/etc/apt/sources.list.d/* "$root/etc/resolv.conf"
 echo 'deb [trusted=yes] file:/srv/apt ./' >"$root/etc/apt/sources.list"
+"$(dirname "${BASH_SOURCE[0]}")/../../.ci/install-python" "$root"
 mv "$root" "$1"

@@ -10,7 +10,7 @@ from tests.hosts.guest import TOOLS
 from tests.hosts.lab import ENVIRONMENT, PATIENCE, RECORDS, Host, call, sh
 from tests.integration.daemon import wait_until
 
-IMAGE = TOOLS.parent / "machine"
+IMAGE = TOOLS.parent / "machine-python3.15"
 _CGROUPS = Path("/sys/fs/cgroup")
 
 

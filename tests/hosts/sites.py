@@ -9,6 +9,7 @@ import time
 import tomllib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from tests.conftest import LAST_RELEASE, RELEASES
 from tests.hosts.guest import TOOLS
 from tests.hosts.lab import PATIENCE, RECORDS, call, make_job, sh
 from tests.hosts.machines import Machine
@@ -24,15 +25,20 @@ FOLDER = "/home/admin/site/cronstable.d"
 
 
 def download_libraries():
-    """Fetch the wheels that the lab's index offers. This needs the network, so the outer pytest does it."""
+    """Fetch the wheels that the lab's index offers. This needs the network, so the outer pytest does it.
+
+    The last release runs on Debian's own Python, as before an upgrade. So does the laptop's Ansible.
+    """
     plugins = ("postgres", "notify-webhook", "logs", "flow", "calendars", "gossip")
-    projects = [REPO, *(REPO / f"plugins/cronstable-{name}" for name in plugins)]
-    lists = (tomllib.loads((each / "pyproject.toml").read_text())["project"]["dependencies"] for each in projects)
-    wanted = [line for lines in lists for line in lines if not line.startswith("cronstable")]
-    options = ["--quiet", "--python-version=3.11", "--only-binary=:all:", f"--dest={LIBRARIES}"]
-    subprocess.run(
-        [sys.executable, "-m", "pip", "download", *options, "ansible-core", "hatchling", *wanted], check=True
-    )
+    files = ["pyproject.toml", *(f"plugins/cronstable-{name}/pyproject.toml" for name in plugins)]
+    released = [sh(f"{GIT} show {RELEASES[LAST_RELEASE]}:{file}") for file in files]
+    for python, texts in (("3.11", released), ("3.15", [(REPO / file).read_text() for file in files])):
+        lists = (tomllib.loads(text)["project"]["dependencies"] for text in texts)
+        wanted = [line for lines in lists for line in lines if not line.startswith("cronstable")]
+        options = ["--quiet", f"--python-version={python}", "--only-binary=:all:", f"--dest={LIBRARIES}"]
+        subprocess.run(
+            [sys.executable, "-m", "pip", "download", *options, "ansible-core", "hatchling", *wanted], check=True
+        )
 
 
 def relocate_certificate(block):

@@ -144,7 +144,7 @@ def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
     confirm = f"-e cronstable_confirm=code:{NEW_VERSION}"
     a, b, c = site.nodes
     assert wait_for_leader(site.nodes) is a
-    site.type_in("sudo apt-get install -y python3-venv; python3 -m venv ~/env; pip install --quiet ansible-core")
+    site.type_in("python3.15 -m venv ~/env; pip install --quiet ansible-core")
     site.type_in(*REFERENCE["Nodes without a network"])
     site.type_in("echo '    cronstable_wheels: wheels' >> ~/site/inventory.yml")
     site.requests.clear()

@@ -18,7 +18,7 @@ PAGE = read_blocks("docs/install/from-cron-to-a-cluster.md")
 
 def relocate(block):
     """Use the lab's names. Its machines have no ``make``, whose target only calls this script."""
-    block = re.sub(r"make install(.*)", r"env \1 python3 packaging/install.py", block)
+    block = re.sub(r"make install(.*)", r"env \1 python3.15 packaging/install.py", block)
     return relocate_certificate(block).replace("web1", "node-a").replace("web2", "node-b")
 
 
@@ -28,7 +28,7 @@ def test_the_role_takes_over_servers_that_have_left_cron(lab):
     site.nodes.pop().shut_down()
     site.type_in("sudo apt-get install -qy ansible-core python3-venv")
     for node in site.nodes:
-        node.sh("apt-get update; apt-get install -qy python3-venv; useradd -m ann; mkdir -p /etc/cron.d")
+        node.sh("apt-get update; useradd -m ann; mkdir -p /etc/cron.d")
         node.write("/etc/cron.d/shop", "MAILTO=''\nSECRET=sesame\n0 3 * * * ann invoices\n")
         site.type_in(f"mkdir checkout; tar -xf {RECORDS}/new.tar -C checkout", on=node, folder="~")
         site.type_in(relocate("".join([*FROM_CRON["Import"], *FROM_CRON["Switch"], *PAGE["Prepare"]])), on=node)

@@ -32,9 +32,8 @@ def install(lab):
     sh(f"cd {REPO}; {GIT} ls-files --cached --others --exclude-standard | tar -cf {RECORDS}/new.tar -T -")
     sh(f"cp -r {LIBRARIES} {RECORDS}/wheels")
     machine.sh(f"""
-        apt-get update; apt-get install -y python3-venv
         mkdir /srv/checkout; cd /srv/checkout; tar -xf {RECORDS}/new.tar
-        python3 -m venv /opt/cronstable
+        python3.15 -m venv /opt/cronstable
         /opt/cronstable/bin/pip install --no-index --find-links {RECORDS}/wheels . ./plugins/cronstable-fs
         /opt/cronstable/bin/cronstable init /etc/cronstable.d
         sed -i 's/to: ""/to: ops@example.org/; s/smtpHost: localhost/smtpHost: {lab.address}/' {MAIN}

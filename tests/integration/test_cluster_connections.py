@@ -75,16 +75,7 @@ def serve(context=None):
 
 
 @pytest.fixture(autouse=True)
-def strict_by_default(monkeypatch):
-    """Give older versions of Python the default of 3.13."""
-    original = ssl.create_default_context
-
-    def create(*args, **options):
-        context = original(*args, **options)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", create)
+def no_proxy(monkeypatch):
     for name in ("https_proxy", "http_proxy", "all_proxy", "no_proxy"):
         monkeypatch.delenv(name, raising=False)
         monkeypatch.delenv(name.upper(), raising=False)

@@ -103,7 +103,7 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
     """The shell of a new user who has Python and an empty home. Only installer settings and caches are shared."""
     programs = tmp_path / "bin"
     programs.mkdir()
-    for name in ("python", "python3"):
+    for name in ("python", "python3", "python3.15"):
         (programs / name).symlink_to(Path(sys.executable).resolve())
     personal = ("PIPX_", "UV_TOOL_", "XDG_DATA_", "XDG_BIN_", "XDG_STATE_", "KUBE", "HELM_")
     env = {key: value for key, value in clean_environment().items() if not key.startswith(personal)}

@@ -31,7 +31,7 @@ fi
 exec postgres -D /data/db -h '*'
 """
 IMAGES = {
-    "python:3.13-slim": f"""FROM python\n{PATH}
+    "python:3.15-slim": f"""FROM python\n{PATH}
         COPY wheels /wheels
         COPY apt /srv/apt
         RUN echo 'deb [trusted=yes] file:/srv/apt ./' >/etc/apt/sources.list
@@ -43,11 +43,11 @@ IMAGES = {
         USER postgres
         VOLUME /data
         CMD ["/start"]""",
-    "registry.example.com/shop": """FROM python:3.13-slim
+    "registry.example.com/shop": """FROM python:3.15-slim
         RUN echo 'import sys; print("did", sys.argv[1])' >manage.py
         CMD touch /data/orders && exec sleep infinity
         STOPSIGNAL SIGKILL""",
-    "restic/restic:0.18.0": """FROM python:3.13-slim
+    "restic/restic:0.18.0": """FROM python:3.15-slim
         ENTRYPOINT ["sh", "-c", "echo $0 of $(ls $1)"]""",
 }
 
@@ -63,7 +63,7 @@ def list_requirements():
 @pytest.fixture(scope="module")
 def docker():
     wheels = Path(STAND_INS, "wheels")
-    download = [sys.executable, "-m", "pip", "download", "--quiet", "--python-version=3.13", "--only-binary=:all:"]
+    download = [sys.executable, "-m", "pip", "download", "--quiet", "--python-version=3.15", "--only-binary=:all:"]
     subprocess.run([*download, "--dest", wheels, *list_requirements()], check=True)
     with ENGINES["run_engine"]("Docker") as docker:
         docker.require_compose()

@@ -239,13 +239,14 @@ def test_the_systemd_page_installs_what_the_unit_runs(shell, checkout, tmp_path)
 @pytest.mark.integration
 @slow_install
 @pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is not installed: conda install micromamba")
-@pytest.mark.parametrize("version", ["3.11", "3.12", "3.13", "3.14", "3.15"])
-def test_the_readme_works_on_each_python(version, shell, free_ports, tmp_path):
-    """The Pythons of conda-forge are built against an older C library than Debian's."""
-    prefix = tmp_path / "conda"
-    options = ["--yes", "--quiet", "--no-pyc", "--override-channels", "--channel", "conda-forge"]
-    subprocess.run(["micromamba", "create", *options, "--prefix", prefix, f"python={version}"], check=True)
-    shell.run(f"PATH='{prefix}/bin':$PATH", IN_HOME, f"cd '{REPO}'", INSTALL)
-    assert shell.run("~/.local/lib/cronstable/bin/python --version").startswith(f"Python {version}.")
+def test_the_readme_works_with_a_python_beside_the_older_one_of_the_system(shell, free_ports, tmp_path):
+    (block,) = read_blocks("docs/reference/packages.md")["Packages"]
+    programs = tmp_path / "usr/local/bin"
+    programs.mkdir(parents=True)
+    (programs / "python3").symlink_to("/bin/false")
+    shell.run(re.sub(r" /(opt|usr/local)/", rf" {tmp_path}/\1/", block.replace("sudo ", "")))
+    shell.run(f"PATH='{programs}':$PATH", IN_HOME, f"cd '{REPO}'", INSTALL)
+    base = shell.run("~/.local/lib/cronstable/bin/python -c 'import sys; print(sys.base_prefix)'")
+    assert base.strip() == f"{tmp_path}/opt/python3.15"
     check_failover(shell, free_ports(2))
     assert "Traceback" not in shell.output

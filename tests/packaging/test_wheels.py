@@ -23,7 +23,7 @@ def list_members(wheel: Path) -> set[str]:
 def test_all_distributions_share_one_version_and_name_no_licence(metadata: Mapping[str, Message]) -> None:
     assert len(metadata) > 1
     for name, data in metadata.items():
-        assert (data["Name"], data["Version"], data["Requires-Python"]) == (name, __version__, ">=3.11")
+        assert (data["Name"], data["Version"], data["Requires-Python"]) == (name, __version__, ">=3.15")
         assert "Development Status :: 4 - Beta" in data.get_all("Classifier", []), name
         assert [key for key in data if key.startswith("License")] == [], name
 

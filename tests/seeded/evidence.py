@@ -208,7 +208,7 @@ class Repeat:
     made: float
 
 
-# Python 3.11 formats the result of the main task, which takes seconds for this one.
+# asyncio may format the result of the main task, which takes seconds for this one.
 @dataclass(repr=False)
 class Evidence:
     """The occurrences from ``first`` to ``last`` are judged. All events were over at ``healed``.

@@ -154,7 +154,7 @@ def _create_context(ca: str | None, description: str) -> ssl.SSLContext:
                 raise
 
     context = ssl.create_default_context(cafile=ca)
-    # Python 3.13 would refuse a private CA that has no key identifier.
+    # The strict mode would refuse a private CA that has no key identifier.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.sslobject_class = Connection
     return context

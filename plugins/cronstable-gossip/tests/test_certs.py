@@ -123,7 +123,7 @@ def create_production_ca(directory, days_left):
 
 
 def connect_strictly(server_files, client_files, host):
-    """Perform a handshake with the checks that Python 3.13 applies by default."""
+    """Perform a handshake with the checks that Python applies by default."""
     server, client = load(server_files).server, load(client_files).client
     for context in (server, client):
         context.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN

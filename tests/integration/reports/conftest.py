@@ -178,9 +178,7 @@ class ClosingController(Controller):
         for smtp in getattr(self, "made", []):
             for transport in (smtp.transport, smtp._original_transport):
                 if transport is not None:
-                    # Python 3.11.2 cannot abort a TLS transport that was closed twice.
-                    with contextlib.suppress(AttributeError):
-                        transport.abort()
+                    transport.abort()
         # A transport is closed by the loop, one round later.
         for _ in range(3):
             await asyncio.sleep(0)

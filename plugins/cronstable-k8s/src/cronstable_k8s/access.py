@@ -175,7 +175,7 @@ def build_context(target: Target) -> ssl.SSLContext:
         context = ssl.create_default_context(cafile=ca.path, cadata=ca.data) if ca else load_system_cas()
     except (OSError, ValueError) as error:
         raise PluginError(f"the CA {ca.path or 'in the kubeconfig'} cannot be used: {_describe(error)}") from None
-    # Python 3.13's strict mode rejects CAs that kubectl accepts, such as those without a key identifier.
+    # The strict mode rejects CAs that kubectl accepts, such as those without a key identifier.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if target.insecure:
         context.check_hostname = False

@@ -6,7 +6,7 @@ cronstable_plugins: []
 cronstable_packages: []
 cronstable_wheels: ""
 cronstable_checkout: "{{ role_path | realpath }}/../../../.."
-cronstable_python: /usr/bin/python3
+cronstable_python: python3.15
 cronstable_unit_override: ""
 cronstable_unit_variables: {}
 cronstable_run_timeout: 21600

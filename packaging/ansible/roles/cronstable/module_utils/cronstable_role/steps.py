@@ -35,7 +35,7 @@ class Steps:
         environment = environments.locate(bundle, python)
         is_installed = environments.is_installed(environment)
         is_present = {
-            "python3-venv": is_installed or call(python, "-c", "import ensurepip").returncode == 0,
+            f"{Path(python).name}-venv": is_installed or call(python, "-c", "import ensurepip").returncode == 0,
             "dbus": Path("/run/dbus/system_bus_socket").exists(),
             "openssh-client": not needs_ssh or shutil.which("ssh"),
         }
