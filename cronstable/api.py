@@ -295,4 +295,4 @@ lazy from cronstable.system.tls.trust import export_system_cas as export_system_
 lazy from cronstable.system.tls.trust import load_system_cas as load_system_cas
 
 # A type checker cannot compute this list. If it saw the name, `import *` would give it nothing.
-globals()["__all__"] = sorted(name for name in globals() if not name.startswith("_"))
+globals()["__all__"] = sorted(name for name in globals() if name[0].isalpha())

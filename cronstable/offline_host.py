@@ -3,7 +3,7 @@
 import logging
 import os
 from collections.abc import AsyncIterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 
@@ -15,14 +15,11 @@ from cronstable.system.clock import SystemIds, SystemRng
 from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
 from cronstable.system.threads import ThreadLanes
-
-# Importing these would slow down each call of ``cronstable once``.
-if TYPE_CHECKING:
-    from cronstable.model.decision import DecisionRecord
-    from cronstable.model.events import Event
-    from cronstable.model.runs import Line, RunRecord
-    from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome
-    from cronstable.plugin.contract.host import FleetReport, HostSnapshot
+lazy from cronstable.model.decision import DecisionRecord
+lazy from cronstable.model.events import Event
+lazy from cronstable.model.runs import Line, RunRecord
+lazy from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome
+lazy from cronstable.plugin.contract.host import FleetReport, HostSnapshot
 
 _NO_DAEMON: Final = "this host does not belong to a running daemon"
 

@@ -212,7 +212,7 @@ def _format_assigned(node: ast.stmt) -> str:
 
 def _find_definition(name: str) -> ast.ClassDef | ast.FunctionDef | ast.Assign | ast.AnnAssign | ast.TypeAlias:
     """Return the statement that defines a name of ``cronstable.api``."""
-    (module,) = re.findall(rf"from (\S+) import {name} as", inspect.getsource(api))
+    (module,) = re.findall(rf"from (\S+) import [(\s]*{name} as", inspect.getsource(api))
     for node in ast.parse(inspect.getsource(pkgutil.resolve_name(module))).body:
         match node:
             case (

@@ -6,13 +6,11 @@ import logging
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
-from typing import TYPE_CHECKING
+
+lazy from _typeshed import ReadableBuffer
 
 from cronstable.daemon.json_log import format_json_message
 from cronstable.system.console import Console
-
-if TYPE_CHECKING:
-    from _typeshed import ReadableBuffer
 
 
 @contextmanager

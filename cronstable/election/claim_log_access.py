@@ -1,17 +1,14 @@
 """Gives the host access to a store's claim log, tied to the current term and with a timeout on each call."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Full, Grant, HeldTerm, Span, StoreUnavailable, Unknown
 from cronstable.plugin.contract.lease_store import ClaimLog, StartKeys
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.host import Host
-
+lazy from cronstable.plugin.contract.host import Host
 
 LOG_INTERVAL: Seconds = 60.0
 """Seconds between warnings that the claim log is unreachable while the lease still works."""

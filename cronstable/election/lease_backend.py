@@ -4,7 +4,7 @@ import itertools
 import logging
 import math
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, assert_never
+from typing import assert_never
 
 import anyio
 from msgspec import structs
@@ -54,9 +54,7 @@ from cronstable.plugin.contract.lease_store import ClaimLog, Claims, LeaseStore,
 from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import Capability
 from cronstable.system.connection import redact_urls
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.host import Host
+lazy from cronstable.plugin.contract.host import Host
 
 type LeaseField = tuple[str, str | int | None]
 

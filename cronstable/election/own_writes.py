@@ -3,18 +3,15 @@
 import hashlib
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol, runtime_checkable
+from typing import Final, Protocol, runtime_checkable
 
 import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.election import ElectionContext
 from cronstable.system.wakeup import EventWakeup
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.host import Host
-    from cronstable.system.node_lock import NodeLock
-
+lazy from cronstable.plugin.contract.host import Host
+lazy from cronstable.system.node_lock import NodeLock
 
 LANE: Final = "node-lock"
 """A lane with one thread, so that the calls never overlap."""

@@ -1,16 +1,13 @@
 """Records which deferred @reboot jobs have run in a cluster with a lease backend."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, StoreUnavailable
 from cronstable.plugin.contract.lease_store import RebootMarks
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.host import Host
+lazy from cronstable.plugin.contract.host import Host
 
 MARKS_CACHE_TTL: Seconds = 60.0
 """Seconds for which @reboot marks read from the store are cached."""

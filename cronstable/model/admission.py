@@ -3,14 +3,12 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
-
-if TYPE_CHECKING:
-    from cronstable.model.runs import Trigger
+lazy from cronstable.model.runs import Trigger
 
 MAX_WAITING: Final = 2000
 """The most attempts of one wait group that may wait, besides the first of each job. Further ones are missed."""

@@ -2,10 +2,9 @@
 
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from cronstable.model.admission import AppliedRule, RuleScope
+lazy from cronstable.model.admission import AppliedRule, RuleScope
 
 
 class JobRules:

@@ -1,13 +1,10 @@
 """Exceptions raised by plugins and by the plugin loader."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Problem
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.notifier import Notifier
+lazy from cronstable.plugin.contract.notifier import Notifier
 
 
 class PluginError(Exception):

@@ -2,14 +2,11 @@
 
 import os
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.errors import PluginError
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.host import Host
-
+lazy from cronstable.plugin.contract.host import Host
 
 READ_TIMEOUT: Final[Seconds] = 5.0
 

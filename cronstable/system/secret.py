@@ -3,7 +3,6 @@
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Problem
@@ -11,9 +10,7 @@ from cronstable.model.job import Json
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.system.mounts import FILE_LANE
 from cronstable.system.text_files import read_secret_file
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.host import Host
+lazy from cronstable.plugin.contract.host import Host
 
 READ_TIMEOUT: Seconds = 10.0
 

@@ -6,7 +6,8 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextvars import ContextVar
 from itertools import islice
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
+lazy import ssl
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import DecisionRecord, DecisionRing
@@ -18,10 +19,6 @@ from cronstable.plugin.contract.host import FleetReport, HostSnapshot, ReloadHea
 from cronstable.plugin.contract.system import FileSystem, Http, HttpResponse, ProcessEnd, Processes, Threads
 from cronstable.system.http import HttpxClient
 from cronstable.system.mounts import FILE_LANE
-
-if TYPE_CHECKING:
-    import ssl
-
 
 THREADS_OVERRIDE: ContextVar[Threads | None] = ContextVar("threads", default=None)
 """The threads that replace all ``InlineThreads`` in the current task. See ``races.real_threads``."""

@@ -8,13 +8,11 @@ A plan counts the requests of each method from 1. A callable plan receives the m
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import Final, assert_never
+lazy import ssl
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import Http, HttpResponse
-
-if TYPE_CHECKING:
-    import ssl
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeGuard, cast
+from typing import Any, Final, TypeGuard, cast
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 import click
@@ -24,10 +24,8 @@ from cronstable.system.tls.trust import UNKNOWN_ISSUER, describe_cas, load_syste
 from cronstable_builtin.answers.common import Answer, ErrorJson
 from cronstable_builtin.answers.runs import RunRowJson, RunsJson
 from cronstable_builtin.remote.refusals import is_about_node, read_job, read_refusal, word_refusal
-
-if TYPE_CHECKING:
-    from cronstable_builtin.answers.events import LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
-    from cronstable_builtin.answers.logs import LogLineJson
+lazy from cronstable_builtin.answers.events import LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
+lazy from cronstable_builtin.answers.logs import LogLineJson
 
 NODE_TIMEOUT: Final[Seconds] = 10.0
 """Socket timeout of a query, in seconds."""

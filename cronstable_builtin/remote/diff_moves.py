@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -17,9 +17,7 @@ from cronstable_builtin.remote.client import NodeClient, build_job_path, to_obje
 from cronstable_builtin.remote.diff_renames import read_old_schedule, to_mapping
 from cronstable_builtin.remote.history.period import Query, fetch_period
 from cronstable_builtin.remote.start_options import read_node_time, read_time
-
-if TYPE_CHECKING:
-    from cronstable.config import Config
+lazy from cronstable.config import Config
 
 MAX_NAMES_ASKED: Final = 20
 """A request has little room for names."""

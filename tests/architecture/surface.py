@@ -79,7 +79,10 @@ def _list_definitions(module):
     for node in _parse(module).body:
         targets = getattr(node, "targets", [getattr(node, "target", None)])
         names += [each.id for target in filter(None, targets) for each in ast.walk(target) if hasattr(each, "id")]
-        names += [node.name] if hasattr(node, "name") else []
+        if isinstance(node, ast.TypeAlias):
+            names.append(node.name.id)
+        elif hasattr(node, "name"):
+            names.append(node.name)
     return [name for name in names if not name.startswith("_")]
 
 

@@ -3,7 +3,7 @@
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
 from msgspec.json import encode
 from msgspec.structs import replace
@@ -43,10 +43,7 @@ from cronstable.model.lease import (
     Won,
 )
 from cronstable.plugin.errors import InvalidSettings, PluginError
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.host import Host
-
+lazy from cronstable.plugin.contract.host import Host
 
 BATCH: Final = 48
 """Records per read or deletion. A transaction of Consul holds at most 64 operations."""

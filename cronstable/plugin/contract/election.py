@@ -3,15 +3,13 @@
 from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 from cronstable.model.clock import Seconds
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.job import Json
 from cronstable.plugin.contract.system import Started
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.host import Host
+lazy from cronstable.plugin.contract.host import Host
 
 
 @dataclass(frozen=True, slots=True)

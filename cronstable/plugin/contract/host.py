@@ -5,7 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Literal, Protocol
+from typing import Literal, Protocol
 
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.account import Series
@@ -23,9 +23,7 @@ from cronstable.model.runs import Line, LiveRun, PendingRetry, Resources, RunRec
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories, PeerExchange, RunLogs
 from cronstable.plugin.contract.commands import Actions, Actor, Command, CommandOutcome, Pause
 from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, Rng, Started, Threads
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.state_store import LockCount, StoreInfo
+lazy from cronstable.plugin.contract.state_store import LockCount, StoreInfo
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,12 +4,10 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from typing import Protocol, runtime_checkable
+lazy import ssl
 
 from cronstable.model.clock import Seconds
-
-if TYPE_CHECKING:
-    import ssl
 
 
 class Rng(Protocol):

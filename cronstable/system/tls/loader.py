@@ -2,7 +2,7 @@
 
 import ssl
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import Final, NoReturn
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.errors import PluginError
@@ -10,9 +10,7 @@ from cronstable.system.mounts import FILE_LANE
 from cronstable.system.reloading import Reloading
 from cronstable.system.tls.settings import TlsFiles
 from cronstable.system.tls.trust import load_ca_file, load_system_cas
-
-if TYPE_CHECKING:
-    from cronstable.plugin.contract.host import Host
+lazy from cronstable.plugin.contract.host import Host
 
 LANE: Final = "tls"
 FILE_POLL_INTERVAL: Seconds = 30.0

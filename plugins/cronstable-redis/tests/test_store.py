@@ -5,7 +5,6 @@ import socket
 import anyio
 import psutil
 import pytest
-from redis.asyncio.connection import BaseParser
 
 from cronstable.api import Full, StoreUnavailable, Won
 from cronstable.testing.lease_contract import A, B, expect_held
@@ -163,7 +162,7 @@ async def test_a_connection_sends_probes_unless_the_url_forbids_it(server, conne
         assert (values if sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) else None) == timers
 
 
-async def test_any_member_of_a_redis_cluster_leads_to_the_slot(server, make_server, free_ports, connect, monkeypatch):
+async def test_any_member_of_a_redis_cluster_leads_to_the_slot(server, make_server, free_ports, connect):
     if server.call("INFO")["redis_version"].startswith("6."):
         pytest.skip("the option cluster-port needs Redis 7")
     buses = free_ports(2)
@@ -176,6 +175,4 @@ async def test_any_member_of_a_redis_cluster_leads_to_the_slot(server, make_serv
         expect_held(await store.acquire(A, 15, nonce="n"))
         assert await store.watch("absent", None, 0.01) is None
         assert (owner.call("DBSIZE"), other.call("DBSIZE")) == (2, 0)
-        # The parser of redis-py 5 does not know this error.
-        monkeypatch.delitem(BaseParser.EXCEPTION_CLASSES, "MOVED", raising=False)
         assert await connect(other.url).get(["lease"])

@@ -1,7 +1,6 @@
 """Real daemons, and SMTP and HTTP servers that receive their reports."""
 
 import asyncio
-import contextlib
 import os
 import signal
 import ssl

@@ -232,7 +232,7 @@ def test_distinct_schedules_share_their_parts() -> None:
 
 
 def test_croniter_is_imported_by_one_module_and_only_when_a_schedule_is_read() -> None:
-    importers: dict[str, list[int]] = {}
+    importers: dict[str, list[bool]] = {}
     root = Path(cronstable.cron.__file__).parent
     for path in root.glob("*.py"):
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
@@ -240,6 +240,5 @@ def test_croniter_is_imported_by_one_module_and_only_when_a_schedule_is_read() -
                 continue
             names = [node.module or ""] if isinstance(node, ast.ImportFrom) else [alias.name for alias in node.names]
             if any(name.split(".")[0] == "croniter" for name in names):
-                importers.setdefault(path.name, []).append(node.col_offset)
-    assert list(importers) == ["fields.py"]
-    assert all(offset > 0 for offset in importers["fields.py"])
+                importers.setdefault(path.name, []).append(bool(node.is_lazy))
+    assert importers == {"fields.py": [True]}

@@ -2,15 +2,13 @@
 
 import math
 from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cronstable.api import Json, Seconds, StoreUnavailable
 from cronstable_etcd import wire
 from cronstable_etcd.gateway import DENIED_CODES, NOT_FOUND, Denied, Gateway, Refused, Reply
 from cronstable_etcd.wire import Answer, Comparison, KeyValue, Operation
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 PAGE_SIZE: Final = 1000
 """Maximum number of keys listed or removed per request."""

@@ -1,15 +1,12 @@
 """Unfinished-runs entries. Each process has one key on its own etcd lease, because a release revokes the term's."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from cronstable.api import Seconds
 from cronstable_etcd import wire
 from cronstable_etcd.client import Client
 from cronstable_etcd.record import Keys
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 
 class EntryKeys:

@@ -7,16 +7,14 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 from email.utils import parsedate_to_datetime
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
 from cronstable.api import HttpStreams, InvalidSettings, Json, Seconds, SecretSource, StoreUnavailable, TlsLoader
 from cronstable_etcd import wire
 from cronstable_etcd.logins import Logins
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 UNAUTHENTICATED: Final = 16
 NOT_FOUND: Final = 5

@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 
@@ -29,9 +29,7 @@ from cronstable_etcd.entries import EntryKeys
 from cronstable_etcd.gateway import Denied, Gateway
 from cronstable_etcd.reboot import RebootMarkKeys
 from cronstable_etcd.record import Keys, Snapshot, TermHandle, encode, encode_fence, encode_release, encode_term
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 MAX_TRIES: Final = 3
 """Maximum number of transactions per call. One is repeated only if another write changed the compared keys."""

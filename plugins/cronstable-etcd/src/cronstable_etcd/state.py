@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -35,9 +35,7 @@ from cronstable_etcd.lease import EtcdLeaseStore
 from cronstable_etcd.quota import QuotaCheck
 from cronstable_etcd.settings import StateSettings
 from cronstable_etcd.wire import Comparison, KeyValue, Operation
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 SECTION: Final = "state.etcd"
 

@@ -3,7 +3,7 @@
 import errno
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -13,9 +13,7 @@ from cronstable_fs.layout import LockedPaths
 from cronstable_fs.locked_file import BUSY, Attempt, LockLostError, Section, TooLateError
 from cronstable_fs.mounts import check_shared
 from cronstable_fs.store_files import StoreFiles
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 LOCK_POLL_INTERVAL: Final = 0.02
 """Seconds between tries for a busy lock. A healthy node holds the lock for a few milliseconds."""

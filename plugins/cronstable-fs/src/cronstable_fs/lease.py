@@ -4,7 +4,7 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cronstable.api import (
     Appended,
@@ -29,9 +29,7 @@ from cronstable_fs.locked_file import Attempt, LockLostError, Section
 from cronstable_fs.process_locks import ProcessLocks
 from cronstable_fs.reboot import RebootMarkFiles
 from cronstable_fs.start_keys import StartKeyFiles
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 LANE: Final = "cronstable-fs"
 """The election's own thread lane, so that it never queues behind slow reads."""

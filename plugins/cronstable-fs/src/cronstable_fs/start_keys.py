@@ -1,7 +1,7 @@
 """Idempotency keys: one file per shard. They have their own locks and threads, so they never delay the lease."""
 
 import os.path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cronstable.api import Seconds
 from cronstable_fs import disk
@@ -9,9 +9,7 @@ from cronstable_fs.access import Access
 from cronstable_fs.layout import Layout, LockedPaths
 from cronstable_fs.locked_file import Section
 from cronstable_fs.record import MAX_BYTES
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 LANE: Final = "cronstable-fs-start-keys"
 TIMEOUT: Final[Seconds] = 4.0

@@ -5,7 +5,7 @@ import os.path
 import sys
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cronstable.api import (
     Damage,
@@ -33,9 +33,7 @@ from cronstable_fs.state_inspect import OWNER_REMEDY, Check, DamagedRecord, Insp
 from cronstable_fs.state_layout import StateLayout
 from cronstable_fs.state_records import NoLinksError, ReadResult, ReusedNumberError, StreamFiles
 from cronstable_fs.state_settings import StateSettings
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 LANE: Final = "cronstable-fs-state"
 LEASE_LANE: Final = "cronstable-fs-state-lease"

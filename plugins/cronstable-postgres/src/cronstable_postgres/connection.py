@@ -6,7 +6,7 @@ import ssl
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 import psycopg
@@ -26,10 +26,7 @@ from cronstable.api import (
 )
 from cronstable_postgres.settings import Settings
 from cronstable_postgres.tables import SETUP_HINT, ensure_tables
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
-
+lazy from cronstable.api import Host
 
 FILE_TIMEOUT: Final[Seconds] = 5.0
 HEAD_START: Final[Seconds] = 0.2

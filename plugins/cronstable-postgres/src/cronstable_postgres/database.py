@@ -3,7 +3,7 @@
 psycopg_pool does not fit here. It connects in the background, so a caller sees a timeout instead of the reason.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 import psycopg
@@ -13,9 +13,7 @@ from cronstable.api import Seconds, StoreFull, StoreUnavailable
 from cronstable_postgres.connection import Connection, connect, describe_error, is_unverified_by_default
 from cronstable_postgres.layout import qualify_names
 from cronstable_postgres.settings import Settings
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 MAX_CONNECTIONS: Final = 4
 PROBE_AFTER: Final[Seconds] = 1.0

@@ -2,7 +2,7 @@
 
 import zlib
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
 from cronstable.api import ElectionContext, Grant, Held, Holder, Observation, Seconds, Seen
 from cronstable.leadership import CasBackend, CasStore, LeaseTiming
@@ -10,9 +10,7 @@ from cronstable_postgres.database import Database
 from cronstable_postgres.listener import Listener
 from cronstable_postgres.origin import Origin
 from cronstable_postgres.settings import Settings
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 _GET: Final = """
 SELECT key, value FROM {keys} WHERE namespace = %(namespace)s AND lease = %(lease)s AND key = ANY(%(keys)s::text[])

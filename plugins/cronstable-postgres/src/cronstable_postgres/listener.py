@@ -2,7 +2,7 @@
 
 import math
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 import psycopg
@@ -10,9 +10,7 @@ import psycopg
 from cronstable.api import Seconds, StoreUnavailable
 from cronstable_postgres.connection import Connection, connect
 from cronstable_postgres.settings import Settings
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 RETRY_AFTER_FAILURE: Final[Seconds] = 5.0
 RETRY_BEHIND_POOLER: Final[Seconds] = 600.0

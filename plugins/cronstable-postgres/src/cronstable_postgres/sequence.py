@@ -5,14 +5,12 @@ is emptied and then filled again.
 """
 
 import math
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cronstable.api import Seconds, StoreUnavailable
 from cronstable_postgres.database import Database
 from cronstable_postgres.layout import qualify_names
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 RETRY_AFTER: Final[Seconds] = 3600.0
 """The wait after a correction has failed. The usual cause is a missing right."""

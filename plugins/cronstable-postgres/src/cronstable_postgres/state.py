@@ -2,7 +2,7 @@
 
 import zlib
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cronstable.api import Damage, Document, LeaseStore, StoredRecord, StoreInfo, StoreUnavailable, Topology
 from cronstable.leadership import LeaseTiming
@@ -10,9 +10,7 @@ from cronstable_postgres.database import Database
 from cronstable_postgres.election import PostgresStore
 from cronstable_postgres.sequence import RecordSequence
 from cronstable_postgres.settings import Settings
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 DIGITS: Final = 19
 MAX_NUMBER: Final = 2**63 - 1

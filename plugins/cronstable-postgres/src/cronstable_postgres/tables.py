@@ -1,7 +1,7 @@
 """Decides whether a new connection may use the tables, and whether it may create them."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from weakref import WeakKeyDictionary
 
 from psycopg.rows import TupleRow
@@ -9,9 +9,7 @@ from psycopg.rows import TupleRow
 from cronstable.api import StoreUnavailable
 from cronstable_postgres.layout import TABLES, VERSION, qualify_names, render_revoke, render_tables
 from cronstable_postgres.settings import Settings
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 type Run = Callable[[str, Mapping[str, object] | None], Awaitable[list[TupleRow]]]
 

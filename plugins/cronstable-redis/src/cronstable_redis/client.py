@@ -1,9 +1,8 @@
 """Sends commands to the primary that holds one key slot, without resending a write that may have run."""
 
 import math
-import re
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 from redis.asyncio.cluster import RedisCluster
@@ -13,9 +12,7 @@ from cronstable.api import Seconds
 from cronstable_redis.connector import Connector, close, keep_cancellation
 from cronstable_redis.settings import SentinelSettings, Settings
 from cronstable_redis.url import Address
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 Command = tuple[str | bytes | int, ...]
 
@@ -84,13 +81,12 @@ class Client:
 
     def _prepare_resend(self, error: Exception) -> bool:
         """Return whether ``error`` proves that the command has not run, and another route may work."""
+        if isinstance(error, AskError):  # also its subclass for MOVED
+            self._redirection = (error.host or self._settings.addresses[0][0], error.port)
+            self._members = list(dict.fromkeys([self._redirection, *self._members]))
+            return True
         if isinstance(error, ResponseError):
-            # Older versions of redis-py raise AskError and its subclass MovedError only in their cluster client.
-            text = f"MOVED {error}" if isinstance(error, AskError) else str(error)
-            if target := re.fullmatch(r"(?:MOVED|ASK) \d+ (.*):(\d+)", text):
-                self._redirection = (target[1] or self._settings.addresses[0][0], int(target[2]))
-                self._members = list(dict.fromkeys([self._redirection, *self._members]))
-            return target is not None
+            return False
         tls = self._connector.tls
         return tls is not None and "mismatch, certificate is not valid" in str(error) and tls.try_other_name()
 

@@ -1,14 +1,13 @@
 """Creates redis-py's clients, with rotated credentials and without retries.
 
-The plugin accepts redis-py 5.2.1 to 8, so that it installs beside ``celery[redis]`` 5.5 to 5.7. redis-py's constructors
-take no TLS context, so this module and ``tls.py`` set public attributes of its objects. Run the tests on a new major
-version before you raise the bound.
+redis-py's constructors take no TLS context, so this module and ``tls.py`` set public attributes of its objects. Run the
+tests on a new major version before you raise the bound.
 """
 
 import socket
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import anyio
 import anyio.lowlevel
@@ -24,10 +23,7 @@ from cronstable.api import InvalidSettings, Seconds, list_keepalive_options
 from cronstable_redis.settings import Login, Settings
 from cronstable_redis.tls import Tls
 from cronstable_redis.url import Address
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
-
+lazy from cronstable.api import Host
 
 CLOSE_TIMEOUT: Seconds = 0.2
 """Seconds to wait for an orderly close. A silent server never confirms it."""
@@ -119,7 +115,7 @@ class _Server(Redis):
 
 
 class _Credentials(CredentialProvider):
-    """Reads the password for each connection. redis-py 5.2 cannot wait for that, and gets the one from ``load``."""
+    """Reads the password for each connection. While its file cannot be read, the last one stays in use."""
 
     def __init__(self, host: Host, login: Login) -> None:
         self._host = host

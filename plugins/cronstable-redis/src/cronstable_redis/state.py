@@ -3,7 +3,7 @@
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 from redis.exceptions import RedisClusterException, RedisError
@@ -25,9 +25,7 @@ from cronstable_redis import state_scripts as scripts
 from cronstable_redis.client import Client
 from cronstable_redis.server import inspect_server, run_script
 from cronstable_redis.settings import Settings, describe_weak_tls
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 TIMEOUT: Final[Seconds] = 5.0
 MAX_CONNECTIONS: Final = 16

@@ -2,15 +2,13 @@
 
 import ipaddress
 import ssl
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redis.asyncio.connection import SSLConnection
 
 from cronstable.api import TlsLoader, load_system_cas
 from cronstable_redis.settings import TlsSettings
-
-if TYPE_CHECKING:
-    from cronstable.api import Host
+lazy from cronstable.api import Host
 
 
 class Tls:
