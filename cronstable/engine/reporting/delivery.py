@@ -31,7 +31,6 @@ from cronstable.engine.reporting.sections import SectionParser, get_sections, id
 from cronstable.messages.group_text import list_jobs
 from cronstable.messages.notifier_calls import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN, describe_error
 from cronstable.model.clock import Seconds
-from cronstable.model.config_faults import RELOAD_EVENTS
 from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import PROBLEM_EVENTS
 from cronstable.model.job import MASK_KEY, Json
@@ -44,6 +43,7 @@ from cronstable.plugin.contract.notifier import (
     HealthChange,
     Message,
     Notifier,
+    QuorumLoss,
     Report,
 )
 from cronstable.plugin.descriptors import NotifierBackend
@@ -110,13 +110,16 @@ class QueuedMessage(Struct, eq=False):
         return isinstance(self.message, Report) and self.message.alert is not None
 
     @property
+    def is_node_problem(self) -> bool:
+        """Whether it tells of a problem of the nodes, or of its end."""
+        return isinstance(self.message, HealthChange | QuorumLoss)
+
+    @property
     def is_kept(self) -> bool:
         """Whether only the backlog resends it after a temporary error."""
         if self.audience is Audience.PAGERS:
             return True  # The delivery of its group would count for it too.
-        if name_event(self.message) in RELOAD_EVENTS:
-            return True  # It may be sent at boot, before the mail server is up.
-        if isinstance(self.message, HealthChange) and self.message.stops_jobs:
+        if self.is_node_problem:
             return True  # No reminder follows.
         # ``AlertSender`` resends an alert only until its first receiver has it.
         is_owed = self.is_closing or self.rest is not None or (self.chain.receiver is not None and self.is_alert)
@@ -289,9 +292,10 @@ class MessageDeliverer:
             entry.may_overtake = not await self._send_again(target, older)
             return
         target.queue.remove(entry)
-        # An incident opens and closes only in order.
+        # An incident opens and closes only in order, and so does a problem of the nodes.
         waiting = target.backlog.list_waiting(key)
-        is_held = bool(waiting) and any(each.is_closing for each in (entry, *waiting))
+        needs_order = entry.is_node_problem or any(each.is_closing for each in (entry, *waiting))
+        is_held = bool(waiting) and needs_order
         try:
             reason, is_temporary = (None, True) if is_held else await self._deliver(target, entry, ATTEMPTS)
         finally:

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from cronstable.api import HealthChange, template_variables
+from cronstable.api import HealthChange, NotDelivered, template_variables
 from tests.daemons import REPORT, virtual
 from tests.setups import SETUPS, GossipCluster, Guide, OneMachine
 
@@ -57,6 +57,25 @@ async def test_a_dead_follower_and_its_return_are_told():
         await site.start(follower.name, wait=60)
         assert list_problems(site) == ["node_silence", "node_recovery"]
         assert template_variables(site.messages[0])["event"] == "leader_change"
+
+
+@virtual
+async def test_a_problem_and_its_end_arrive_in_order_after_an_outage_of_the_receiver(monkeypatch):
+    async def refuse(message):
+        raise NotDelivered("the mail server is down", retry=True)
+
+    async with Guide(NIGHTLY, notify=REPORT).running() as site:
+        await site.start_all()
+        leader = await site.wait_for_leader()
+        await site.wait_until(20)
+        follower = next(node for node in site.running_nodes if node is not leader)
+        with monkeypatch.context() as patch:
+            patch.setattr(type(leader), "send", staticmethod(refuse))
+            follower.kill()
+            await anyio.sleep(110)
+            await site.start(follower.name, wait=60)
+        await anyio.sleep(300)
+        assert list_problems(site) == ["node_silence", "node_recovery"]
 
 
 @pytest.mark.parametrize("notify", [REPORT, {"minDuration": 60}, {"report": {"webhook": {}}}])
