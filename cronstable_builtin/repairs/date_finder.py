@@ -15,6 +15,7 @@ from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.job_versions import JobVersions
+from cronstable.engine.state.rules.versions import JobVersion
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
@@ -128,8 +129,7 @@ class DateFinder(DateAdviser):
     def _has_one_zone(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if the job's versions reach back to a time, and it has had the same zone on every node."""
         index, zone = self._versions.index, get_zone_name(job.schedule)
-        follows_machine = job.options.timezone is None and not job.options.utc
-        if follows_machine or index.find_at(job.name, at) is None:
+        if _follows_machine(job) or index.find_at(job.name, at) is None:
             return False
         return all(each.zone == zone for each in index.list_all(job.name))
 
@@ -141,13 +141,28 @@ class DateFinder(DateAdviser):
         for step in self._iter_chain(job, at):
             if (version := index.find_at(step.name, at)) is None:
                 continue
+            version = self._localize(step, version)
             is_loaded = version.schedule == identify_schedule(step)
             in_force = step if is_loaded else self._versions.make_job(version)
             if found := infer_date([in_force.schedule], at):
                 return found
         # The versions may begin later. Or the node that had the job has got an edit at another moment than this one.
-        former = (self._versions.make_job(each).schedule for each in reversed(index.list_former(job.name)))
+        versions = (self._localize(job, each) for each in reversed(index.list_former(job.name)))
+        former = (self._versions.make_job(each).schedule for each in versions)
         return infer_date([job.schedule, *former], at)
+
+    def _localize(self, job: Job, version: JobVersion) -> JobVersion:
+        """Return a version in this machine's zone, if each node runs the job in its own.
+
+        A shared store has only the zone of the node that wrote last. So only rows keep such a job's date over an edit.
+        """
+        if self._scopes.get(job).all_runs or not _follows_machine(job):
+            return version
+        return version.in_zone(get_zone_name(job.schedule))
+
+
+def _follows_machine(job: Job) -> bool:
+    return job.options.timezone is None and not job.options.utc
 
 
 def _explain_guess(job: Job, at: EpochSeconds) -> str:

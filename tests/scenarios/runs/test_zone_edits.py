@@ -116,6 +116,29 @@ async def test_a_retry_and_its_child_keep_the_date_on_a_machine_in_another_zone(
         assert list_dates(site) == [IN_UTC] * 3
 
 
+@pytest.mark.parametrize("restarted", ["a", "b"])
+@virtual
+async def test_a_catch_up_of_each_node_has_the_zone_of_its_own_machine(restarted):
+    zones = {"a": "UTC", "b": HAWAII}
+
+    class Site(Guide):
+        def load(self, hostname):
+            self.environ = {"TZ": zones[hostname]}
+            return super().load(hostname)
+
+    async with Site(
+        job("charge", "* * * * *", utc=False, clusterPolicy="EveryNode", onMissed="run-all")
+    ).running() as site:
+        nodes = {name: await site.start(name, wait=10) for name in zones}
+        await site.wait_until(30)
+        await nodes[restarted].stop()
+        await site.wait_until(150)
+        await site.start(restarted)
+        await site.wait_until(170)
+        dates = [date for date, each in zip(list_dates(site), site.starts, strict=True) if each.node == restarted]
+        assert dates == [IN_UTC if restarted == "a" else IN_HAWAII] * 3
+
+
 @virtual
 async def test_a_catch_up_has_the_old_zone_and_the_next_occurrence_the_new_one():
     async with OneMachine(job("charge", "* * * * *", onMissed="run-all")).running() as site:

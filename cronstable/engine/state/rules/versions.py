@@ -72,6 +72,10 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
         """The name of the schedule's time zone, which ``identify_schedule`` puts last. It is empty if unknown."""
         return self.schedule.rpartition("|")[2]
 
+    def in_zone(self, zone: str) -> JobVersion:
+        """Return this version with the name of another time zone."""
+        return replace(self, schedule=self.schedule.removesuffix(self.zone) + zone)
+
     @property
     def repairs_paused_after(self) -> float:
         """The time after which the skips of a pause are to repair. A new key or an upgrade revives no old pause."""
