@@ -718,6 +718,12 @@ class Fleet:
         self._last_pid += 1
         return self._last_pid
 
+    def delete_copies(self):
+        """Delete each node's copy, with its reserve. The node's file stays."""
+        for disk in self.disks.values():
+            for key in [key for key in disk if key.startswith("cronstable-")]:
+                del disk[key]
+
     def get_contents(self, node="a"):
         """Return the contents of the state store that ``node`` uses."""
         return self.stores.setdefault("all" if self.state == "shared" else node, Contents())

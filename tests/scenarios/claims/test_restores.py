@@ -205,9 +205,8 @@ async def test_a_restarted_node_doubts_its_own_runs_around_the_loss_unless_its_c
         dump = await site.dump(30)
         await site.lose_database(NIGHT + lost_at, "running")
         await site.lose_database(NIGHT + 30, "killed")
-        for disk in () if has_copy else site.disks.values():
-            (copy,) = (key for key in disk if key.startswith("cronstable-"))
-            del disk[copy]
+        if not has_copy:
+            site.delete_copies()
         await site.restore(dump, NIGHT + 60, "killed", "b")
         await site.wait_until(2 * NIGHT + 30)
         assert site.count("invoice") == dict.fromkeys(range(3), 2)

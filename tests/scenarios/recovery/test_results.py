@@ -10,6 +10,7 @@ from cronstable.engine.claims import outbox_store
 from cronstable.engine.claims.rules.records import decode as decode_record
 from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
+from tests.terminal import type_in
 
 JOB = {"name": "job", "command": "true", "schedule": "0 * * * *", "onFailure": REPORT}
 BOTH = ("claims", "shared")
@@ -410,11 +411,27 @@ async def test_an_unstored_result_passes_to_the_next_leader(fault, how, fails):
         setattr(a, fault, True)
         await f.wait_until(1.5)
         await lose(a, how)
-        # The restarted node finds the run in its old run list.
+        # The restarted node finds the run in its old run list, but has no row for it.
+        f.delete_copies()
         await f.start("a")
         await f.wait_until(70)
         assert f.list_stored() == [("failure" if fails else "success", "a")]
         assert [outcome for _, _, outcome in f.told] == ["failure"] * fails
+
+
+@virtual
+async def test_a_result_that_the_next_leader_and_the_reserve_both_store_counts_once():
+    async with Cluster(fails=True).running() as f:
+        a, _ = await f.start_two()
+        await f.wait_until(0.5)
+        a.state_down = True
+        await f.wait_until(1.5)
+        await a.stop()
+        a = await f.start("a")
+        await f.wait_until(70)
+        assert f.list_stored() == [("failure", "a")] * 2
+        assert (await type_in(a, "runs job")).text.startswith("1 run, ")
+        assert [outcome for _, _, outcome in f.told] == ["failure"]
 
 
 @virtual
