@@ -60,8 +60,9 @@ def test_every_recipe_of_the_page_is_tested_here() -> None:
     assert {name for name in names if f'"{name}"' not in source} == set()
 
 
-def test_a_database_refuses_an_older_fence_and_charges_an_occurrence_once() -> None:
+def test_a_database_refuses_an_older_fence_and_charges_an_occurrence_once(request) -> None:
     database = sqlite3.connect(":memory:", isolation_level=None)
+    request.addfinalizer(database.close)
     database.executescript(load_recipes()["schema.sql"])
     take, charge = load_recipes()["run.sql"].split(";\n\n")
 
