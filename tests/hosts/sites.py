@@ -31,7 +31,8 @@ def download_libraries():
     """
     plugins = ("postgres", "notify-webhook", "logs", "flow", "calendars", "gossip")
     files = ["pyproject.toml", *(f"plugins/cronstable-{name}/pyproject.toml" for name in plugins)]
-    released = [sh(f"{GIT} show {RELEASES[LAST_RELEASE]}:{file}") for file in files]
+    commit = RELEASES[LAST_RELEASE]
+    released = [subprocess.check_output(["git", "show", f"{commit}:{file}"], cwd=REPO, text=True) for file in files]
     for python, texts in (("3.11", released), ("3.15", [(REPO / file).read_text() for file in files])):
         lists = (tomllib.loads(text)["project"]["dependencies"] for text in texts)
         wanted = [line for lines in lists for line in lines if not line.startswith("cronstable")]
