@@ -36,6 +36,7 @@ def download_libraries():
     for python, texts in (("3.11", released), ("3.15", [(REPO / file).read_text() for file in files])):
         lists = (tomllib.loads(text)["project"]["dependencies"] for text in texts)
         wanted = [line for lines in lists for line in lines if not line.startswith("cronstable")]
+        wanted.append("typing-extensions")  # 3.11 needs it, but pip evaluates the markers for its own Python.
         options = ["--quiet", f"--python-version={python}", "--only-binary=:all:", f"--dest={LIBRARIES}"]
         subprocess.run(
             [sys.executable, "-m", "pip", "download", *options, "ansible-core", "hatchling", *wanted], check=True
