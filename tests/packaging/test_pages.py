@@ -28,7 +28,7 @@ MARKED_VERSION = f"{__version__}+new"
 
 TESTED = {
     "README.md": {"Install", "Run", "Use"},
-    "packages.md": {*SOURCES, "Building packages", "Checking the installation"},
+    "packages.md": {*SOURCES, "Python", "Building packages", "Checking the installation"},
     "one-machine.md": {"Install", "Configure"},  # the second in test_image.py
     "from-cron.md": {"Import", "Switch", "Go back"},  # test_from_cron.py
     # test_from_cron_to_a_cluster.py; the playbook in tests/hosts/test_from_cron.py
@@ -240,7 +240,7 @@ def test_the_systemd_page_installs_what_the_unit_runs(shell, checkout, tmp_path)
 @slow_install
 @pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is not installed: conda install micromamba")
 def test_the_readme_works_with_a_python_beside_the_older_one_of_the_system(shell, free_ports, tmp_path):
-    (block,) = read_blocks("docs/reference/packages.md")["Packages"]
+    (block,) = PACKAGES["Python"]
     programs = tmp_path / "usr/local/bin"
     programs.mkdir(parents=True)
     (programs / "python3").symlink_to("/bin/false")
