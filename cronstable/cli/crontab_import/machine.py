@@ -241,8 +241,11 @@ def find_owner(path: str) -> str | None:
 
 
 def _has_rules(zone: str, rules: bytes) -> bool:
-    files = list_zone_files(zone)
-    return bool(files) and os.path.isfile(files[-1]) and Path(files[-1]).read_bytes() == rules
+    if not (files := list_zone_files(zone)):
+        return False
+    # A Python with its own zones, such as conda-forge's, has other bytes for the same zone than the system.
+    paths = (Path(files[-1]), Path("/usr/share/zoneinfo", zone))
+    return any(path.is_file() and path.read_bytes() == rules for path in paths)
 
 
 def _explain_skipped(file: str, cron: Cron, owner: str | None) -> str | None:
