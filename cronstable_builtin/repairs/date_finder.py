@@ -152,9 +152,10 @@ class DateFinder(DateAdviser):
         return infer_date([job.schedule, *former], at)
 
     def _localize(self, job: Job, version: JobVersion) -> JobVersion:
-        """Return a version in this machine's zone, if each node runs the job in its own.
+        """Return the version with this machine's time zone, if every node runs the job in its local zone.
 
-        A shared store has only the zone of the node that wrote last. So only rows keep such a job's date over an edit.
+        A shared store has the zone of the node that wrote last, which may be another one.
+        If this machine's zone changes, a past time without a row gets its date in the new zone.
         """
         if self._scopes.get(job).all_runs or not _follows_machine(job):
             return version

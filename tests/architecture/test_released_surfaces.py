@@ -4,7 +4,6 @@
 """
 
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -15,8 +14,15 @@ from tests.architecture import surface
 from tests.architecture.surface import find_breaks, find_undocumented, parse_surface, read_surface
 from tests.conftest import LAST_RELEASE
 
-TYPE_VARIABLE = re.compile(r"testing\.\w+\.[TU]")
-"""No page names these, and the kit's functions now declare their own."""
+REMOVED = [
+    "testing.clock.T",
+    "testing.election_contract.T",
+    "testing.faults.T",
+    "testing.host.T",
+    "testing.races.T",
+    "testing.races.U",
+]
+"""Type variables that no page names. The kit's generic functions declare their own."""
 
 
 @pytest.fixture(scope="module")
@@ -27,8 +33,7 @@ def frozen():
 
 
 def test_nothing_that_a_release_made_public_is_broken(frozen):
-    kept = {name: text for name, text in frozen.items() if not TYPE_VARIABLE.fullmatch(name)}
-    assert list(find_breaks(kept, read_surface())) == []
+    assert sorted(find_breaks(frozen, read_surface())) == [f"{name}: removed" for name in REMOVED]
 
 
 def test_each_new_name_is_documented_or_private(frozen, repo):

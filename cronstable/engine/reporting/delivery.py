@@ -111,7 +111,7 @@ class QueuedMessage(Struct, eq=False):
 
     @property
     def is_node_problem(self) -> bool:
-        """Whether it tells of a problem of the nodes, or of its end."""
+        """Whether the message reports a problem of the nodes, or the recovery from one."""
         return isinstance(self.message, HealthChange | QuorumLoss)
 
     @property

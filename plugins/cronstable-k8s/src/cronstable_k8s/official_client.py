@@ -151,7 +151,7 @@ def _set_proxy(configuration: _Configuration, url: str) -> None:
 
 
 def _set_tls_context(pool: _Pool, configuration: _Configuration) -> None:
-    """Give the pool the same TLS context as the built-in client. urllib3's own is strict."""
+    """Give the pool the built-in client's TLS context. That of urllib3 refuses CAs without a key identifier."""
     options = pool.connection_pool_kw
     files = (cast("str | None", options.pop(name, None)) for name in ("ca_certs", "cert_file", "key_file"))
     ca, cert, key = (Material(path=path) for path in files)

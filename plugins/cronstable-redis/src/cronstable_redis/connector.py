@@ -115,7 +115,7 @@ class _Server(Redis):
 
 
 class _Credentials(CredentialProvider):
-    """Reads the password for each connection. While its file cannot be read, the last one stays in use."""
+    """Reads the password for each connection. If that fails, it uses the password that it read last."""
 
     def __init__(self, host: Host, login: Login) -> None:
         self._host = host
