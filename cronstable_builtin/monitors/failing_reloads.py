@@ -6,7 +6,6 @@ from typing import Final
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.daemon.reload import Reloader
-from cronstable.model import older_texts
 from cronstable.model.config_faults import ReloadCause, shorten_errors
 from cronstable_builtin.cluster_view.rules.node_status import NodeStatus, shorten_error
 from cronstable_builtin.monitors.rules.problems import Causes, DeploymentFault, Problem, Verdict
@@ -43,12 +42,6 @@ class FailingReloads:
         first, *rest = failing
         also = f"; the reload also fails on {', '.join(rest)}" if rest else ""
         has_new_cause = self._own_causes.take_new(now, config.min_problem_duration)
-        causes = {each.node: self._get_cause(each) for each in others} | {self._loaded.node: own_cause}
+        causes = {each.node: each.causes.get(self.topic, "") for each in others} | {self._loaded.node: own_cause}
         problem = Problem(first, errors[first] + also, causes[first])
         return Verdict(own, problem, has_new_cause=has_new_cause, cause=own_cause)
-
-    def _get_cause(self, other: NodeStatus) -> str:
-        if self.topic in other.causes:
-            return other.causes[self.topic]
-        is_partly_usable = older_texts.read_faults(other.symptoms.get(self.topic, "")) is not None
-        return ReloadCause.PARTLY_USABLE if is_partly_usable else ""

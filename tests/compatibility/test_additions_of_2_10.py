@@ -135,8 +135,7 @@ async def test_a_node_compares_its_zone_with_the_one_in_a_status():
 
 
 @virtual
-async def test_the_message_about_a_failed_reload_has_the_cause_in_a_status(monkeypatch):
-    monkeypatch.setattr("cronstable.model.older_texts.read_faults", lambda text: None)  # The text has the cause too.
+async def test_the_message_about_a_failed_reload_has_the_cause_in_a_status():
     released = read_story("causes")
     async with Fleet(*released["jobs"], election="claims", notify=RELOADS).running() as fleet:
         await start_beside(fleet, released, 400)

@@ -11,7 +11,6 @@ from attrs import define
 from msgspec import Struct, structs
 
 from cronstable.engine.journal.log_stores import LogStores
-from cronstable.model import older_texts
 from cronstable.model.clock import Seconds
 from cronstable.model.runs import Line
 from cronstable.plugin.contract.cluster_runs import OutputPage, RunLog
@@ -32,8 +31,6 @@ WAKE_TIMEOUT: Final[Seconds] = IDLE_INTERVAL + BUSY_INTERVAL
 """How long an idle node may take to notice a request."""
 MAX_REQUESTS: Final = 16
 """The most pages that this node asks for at once. It bounds the output in the store."""
-NOT_IN_MEMORY: Final = "does not have it in memory"
-"""Ends the ``problem`` of a page whose node has no copy. Nodes read this text, so it must not change."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -74,7 +71,7 @@ class RemoteCopies:
         ask = structs.replace(ask, after=max(ask.after, stored.total), saved=bool(saved), is_probe=True)
         first = await (self._ask_page(node, ask, WAKE_TIMEOUT) if wake else self._fetch(node, ask))
         if first.problem is not None or (first.saved and saved is False):
-            is_absent = first.problem is None or first.is_absent or older_texts.is_output_absent(first.problem)
+            is_absent = first.problem is None or first.is_absent
             return pick(stored, replace(NO_LOG, problem=first.detail if is_absent else first.problem))
         read, total = partial(self._read, node, ask, first), first.total or 0
         log = RunLog(read, total, first.kept, first.saved, first.active, first.is_complete, first.detail)

@@ -28,7 +28,7 @@ from cronstable_builtin.cluster_view.output.archive_reader import ArchiveReader
 from cronstable_builtin.cluster_view.output.catalog import LogCatalog
 from cronstable_builtin.cluster_view.output.log_copies import NO_LOG, NearCopies, is_known, pick, wrap_saved
 from cronstable_builtin.cluster_view.output.messages import AskLogs, AskOutput, LogList
-from cronstable_builtin.cluster_view.output.remote_copies import LINE_WAIT, NOT_IN_MEMORY, RemoteCopies, continue_after
+from cronstable_builtin.cluster_view.output.remote_copies import LINE_WAIT, RemoteCopies, continue_after
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.rules.messages import PAGE_BYTES, encode, take_page
 from cronstable_builtin.cluster_view.runs.replica import Replica
@@ -98,7 +98,7 @@ class RunOutput:
         log = await self._near.open_own(ask, partial(self._find_asked, ask), PAGE_TIME, saved=_choose_numbering(ask))
         detail = None if log.problem is None or log.is_complete else f"on {node}, {log.problem}"
         if not is_known(log):
-            return OutputPage(problem=detail or f"{node} {NOT_IN_MEMORY}", is_absent=detail is None)
+            return OutputPage(problem=detail or f"{node} does not have it in memory", is_absent=detail is None)
         try:
             lines, more = await self._collect(log, ask)
         except OSError as error:
@@ -295,7 +295,7 @@ class RunOutput:
         if is_known(log):
             return self._explain_part(log, node, hint)
         if log.problem is None:
-            return replace(log, hint=f"{node} {NOT_IN_MEMORY}, and {hint}")
+            return replace(log, hint=f"{node} does not have it in memory, and {hint}")
         return replace(log, problem=f"{log.problem}, and {hint}")
 
     def _explain_part(self, log: RunLog, node: str, hint: str) -> RunLog:

@@ -15,10 +15,9 @@ TOPIC = FailingReloads.topic
     ("symptom", "causes", "expected"),
     [
         ("any words", {TOPIC: "partly-usable"}, "partly-usable"),
-        ("only a part of the configuration can be used: a.yaml", {}, "partly-usable"),
         ("a.yaml:3: unknown key", {}, ""),
     ],
-    ids=["with a cause", "release 2.9", "a failed reload"],
+    ids=["with a cause", "a failed reload"],
 )
 def test_the_message_has_the_cause_of_the_node_that_it_names(symptom, causes, expected):
     loaded = SimpleNamespace(node="a", config=SimpleNamespace(min_problem_duration=0.0))
