@@ -244,6 +244,12 @@ class ClusterManager:
         self.is_drained = is_drained
         self._tell_elections()
 
+    def set_gives_way(self, gives_way: bool) -> None:
+        """Act like ``set_drained``, but keep the node a candidate."""
+        if gives_way != self._gives_way:
+            self._gives_way = gives_way
+            self._tell_elections()
+
     @property
     def _stays_out(self) -> bool:
         return self.is_drained or self._gives_way or self._never_leads
@@ -487,13 +493,6 @@ class ClusterManager:
         elif running.is_leader and not leader:
             cause = "no quorum" if not quorate else f"{name} is elected" if name else reason
             self._log.warning("cluster: leadership lost: %s", cause)
-
-
-def set_gives_way(manager: ClusterManager, gives_way: bool) -> None:
-    """Act like ``set_drained``, but keep the node a candidate. This is no method, because the class is public."""
-    if gives_way != manager._gives_way:
-        manager._gives_way = gives_way
-        manager._tell_elections()
 
 
 class _ReadyStatus:

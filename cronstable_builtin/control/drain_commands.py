@@ -7,7 +7,7 @@ import anyio
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.election.manager import ClusterManager, set_gives_way
+from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.model.clock import Seconds
@@ -65,7 +65,7 @@ class DrainCommands:
                 async with self._driver.hand_over():
                     await self._wait_for_guarded_runs()  # One may have started before the claims stopped.
                     await self._guard.end_runs_before_release()
-                    set_gives_way(self._cluster, True)
+                    self._cluster.set_gives_way(True)
             return True
 
     async def _wait_for_guarded_runs(self) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.election.manager import ClusterManager, set_gives_way
+from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.printable import format_names
@@ -59,7 +59,7 @@ class GivingWay:
         # A symptom makes all nodes publish their status, also those of 2.9.
         self._statuses.share_notice(TOPIC, None, "yes" if self._jobs else "")
         if self._jobs and not self._cluster.is_running:
-            set_gives_way(self._cluster, True)
+            self._cluster.set_gives_way(True)
         self._woken.set()
 
     def describe(self) -> str | None:
@@ -87,7 +87,7 @@ class GivingWay:
     async def _check(self) -> None:
         if not self._jobs or not self._cluster.can_drain:
             self._is_led_changed_at = None
-            set_gives_way(self._cluster, bool(self._jobs))
+            self._cluster.set_gives_way(bool(self._jobs))
         elif self._drains.holds_lease():
             self._is_led_changed_at = None
             await self._check_as_leader()
@@ -96,7 +96,7 @@ class GivingWay:
         else:
             # Without the store, each candidate runs the PreferLeader jobs.
             self._is_led_changed_at = None
-            set_gives_way(self._cluster, not self._has_prefer_leader_jobs)
+            self._cluster.set_gives_way(not self._has_prefer_leader_jobs)
 
     def _check_as_follower(self) -> None:
         """Stay out while another node leads, and compete while none does. Either must have lasted for a while."""
@@ -107,7 +107,7 @@ class GivingWay:
             self._is_led_changed_at = boot
         delay = SHORT_HEAD_START if self._cluster.claims is None else HEAD_START
         if boot >= self._is_led_changed_at + delay:
-            set_gives_way(self._cluster, is_led)
+            self._cluster.set_gives_way(is_led)
 
     async def _check_as_leader(self) -> None:
         tokens = {other.token for other in self._statuses.list_statuses() if self._is_successor(other)}
