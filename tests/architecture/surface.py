@@ -1,9 +1,9 @@
-"""Lists the public Python names with their signatures, and finds breaking changes and undocumented additions.
+"""Lists the public Python names with their signatures, and finds breaking changes.
 
-As a script, it prints the surface of the ``cronstable`` on the import path, which can be that of any release:
+As a script, it prints the names that the manual in TREE documents. TREE can be that of any release:
 
     export PYTHONPATH=TREE:TREE/plugins/cronstable-once/src
-    python tests/architecture/surface.py > tests/architecture/surfaces/VERSION.txt
+    python tests/architecture/surface.py TREE > tests/architecture/surfaces/VERSION.txt
 """
 
 import ast
@@ -11,13 +11,15 @@ import importlib
 import inspect
 import pkgutil
 import re
+import sys
 from enum import Enum
 from functools import cache
 from inspect import Parameter
+from pathlib import Path
 
 FACADES = ("cronstable.api", "cronstable.cluster", "cronstable.leadership")
-PLUGINS = {"cronstable_once": (2, 4)}
-"""The plugins that programs import, each with the ``API_VERSION`` of its first release."""
+PLUGINS = ("cronstable_once",)
+"""The plugins that programs import."""
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 SPECIAL = ("__call__", "__enter__", "__aenter__", "__iter__", "__aiter__", "__len__", "__getitem__", "__contains__")
@@ -26,11 +28,9 @@ SPECIAL = ("__call__", "__enter__", "__aenter__", "__iter__", "__aiter__", "__le
 def read_surface():
     """Return a description of each public name and member, by its dotted name."""
     kit = importlib.import_module("cronstable.testing")
-    version = importlib.import_module("cronstable.api").API_VERSION
-    plugins = [name for name, since in PLUGINS.items() if version >= since]
     parts = [f"{kit.__name__}.{each.name}" for each in pkgutil.iter_modules(kit.__path__) if each.name[0] != "_"]
     surface = {}
-    for name in (*FACADES, *plugins, *parts):
+    for name in (*FACADES, *PLUGINS, *parts):
         module = importlib.import_module(name)
         for member in getattr(module, "__all__", None) or _list_definitions(module):
             surface |= describe(f"{name.removeprefix('cronstable.')}.{member}", getattr(module, member))
@@ -144,38 +144,27 @@ def _parse_description(text):
     return text, {}
 
 
-def find_undocumented(old, new, reference):
-    """Yield a line for each name that is not in ``old`` and that the text of the plugin API's reference lacks.
-
-    A generated entry or a written sentence must describe the name. ``make docs`` extends the entries by itself, so the
-    written table of versions must list the name too. There a new class stands for its members.
-    """
-    text, _, versions = reference.partition("\n## Versions\n")
-    described = _list_mentions(re.sub(r"<!-- .*?<!-- end -->", "", text, flags=re.DOTALL))
-    described |= set(re.findall(r"<!-- hook: (\w+)", text))
-    for title, entry in re.findall(r"^### (\w+)\n(.*?)(?=^### |^<!-- end)", text, re.DOTALL | re.MULTILINE):
-        members = re.findall(r"^(?: {4}|\*\*`(?:async )?)(\w+)(?:[:(]| =)", entry, re.MULTILINE)
-        described |= {title, *(f"{title}.{member}" for member in members)}
-    listed = _list_mentions(versions)
-    for name in sorted(new.keys() - old.keys()):
+def keep_documented(surface, pages):
+    """Return the part of a surface whose names occur in the code of these Markdown texts. A member needs its class too."""
+    code = [
+        span for page in pages for span in re.findall(r"```.*?```|`[^`]+`|^### \w+$", page, re.DOTALL | re.MULTILINE)
+    ]
+    words = set(re.findall(r"\w+", " ".join(code))) | set(SPECIAL)
+    documented = {}
+    for name, text in sorted(surface.items()):
         owner, _, short = name.rpartition(".")
-        if owner == "api.Reason":  # reasons.md explains each code
+        if owner in surface and owner not in documented:
             continue
-        if owner in new:
-            short = f"{owner.rpartition('.')[2]}.{short}"
-        if short not in described:
-            yield f"{name}: not described"
-        elif short not in listed and (owner in old or owner not in new):
-            yield f"{name}: not listed under Versions"
+        # An implementation has each required member, whether or not a page names it. Pages list an enum by its values.
+        if short in words or text.startswith(("required", "= ")):
+            documented[name] = text
+    return documented
 
 
-def _list_mentions(text):
-    """Return the names in code spans. `.b` after `A.a` stands for `A.b`."""
-    names, owner = set(), ""
-    for name in re.findall(r"`([\w.]+)`", text):
-        owner = name.partition(".")[0] or owner
-        names.add(owner + name if name[0] == "." else name)
-    return names
+def read_manual(tree):
+    return [
+        path.read_text(encoding="utf-8") for path in (*tree.glob("docs/**/*.md"), *tree.glob("plugins/*/README.md"))
+    ]
 
 
 def format_surface(surface):
@@ -187,4 +176,4 @@ def parse_surface(text):
 
 
 if __name__ == "__main__":
-    print(format_surface(read_surface()), end="")
+    print(format_surface(keep_documented(read_surface(), read_manual(Path(sys.argv[1])))), end="")

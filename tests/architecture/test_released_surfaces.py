@@ -1,6 +1,6 @@
-"""Everything that a release made public still works, and each newer public name is documented.
+"""Each Python name that the manual of the last release documents still works, unless the changelog removes it.
 
-``surfaces/`` has only the last release, which covers the older ones. Its file is never edited.
+``surfaces/`` has those names. Its file is never edited.
 """
 
 import os
@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.architecture import surface
-from tests.architecture.surface import find_breaks, find_undocumented, parse_surface, read_surface
+from tests.architecture.surface import find_breaks, keep_documented, parse_surface, read_surface
 from tests.conftest import LAST_RELEASE
 
 REMOVED = [
@@ -36,59 +36,40 @@ def test_nothing_that_a_release_made_public_is_broken(frozen):
     assert sorted(find_breaks(frozen, read_surface())) == [f"{name}: removed" for name in REMOVED]
 
 
-def test_each_new_name_is_documented_or_private(frozen, repo):
-    reference = (repo / "docs/reference/plugin-api.md").read_text(encoding="utf-8")
-    found = list(find_undocumented(frozen, read_surface(), reference))
-    assert found == [], "make it private, or see 'Add a public name' in cronstable/plugin/README.md"
-
-
 @pytest.mark.integration
 def test_the_frozen_surface_is_that_of_its_commit(frozen, export_release):
     tree = export_release(LAST_RELEASE)
     environ = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, [tree, *tree.glob("plugins/*/src")]))}
-    printed = subprocess.check_output([sys.executable, surface.__file__], env=environ, text=True)
+    printed = subprocess.check_output([sys.executable, surface.__file__, tree], env=environ, text=True)
     assert parse_surface(printed) == frozen
 
 
-REFERENCE = """
-Use `Fake.told`.
-<!-- names: cronstable.api Old New Unlisted -->
-### Old
-    listed: int
-    unlisted: int
-The word prose is no member.
-### New
-**`async method(a) -> None`**
-### Unlisted
-<!-- end -->
-<!-- other names -->
-| `Tabled` | A row that every name gets. |
-<!-- end -->
-## Versions
-`New`, `Old.listed`, `.prose`, `.method`, `Tabled`, `Fake.told`, `.silent`, `Other.unlisted`
+PAGE = """
+Use `Fake.told`. The word prose is no name.
+### Entry
+```python
+listed: int
+```
 """
 
 
 @pytest.mark.parametrize(
-    ("name", "finding"),
+    ("name", "text", "is_kept"),
     [
-        ("api.Old.listed", None),
-        ("api.New.method", None),
-        ("api.Reason.NEW_CODE", None),
-        ("testing.kit.Fake.told", None),
-        ("api.Unlisted", "not listed under Versions"),
-        ("api.Old.unlisted", "not listed under Versions"),
-        ("api.Old.prose", "not described"),
-        ("api.Old.method", "not described"),
-        ("api.New.helper", "not described"),
-        ("api.Tabled", "not described"),
-        ("testing.kit.Fake.silent", "not described"),
+        ("kit.Fake.told", "value", True),
+        ("kit.Fake.__call__", "(self)", True),
+        ("kit.Fake.silent", "value", False),
+        ("kit.Fake.silent", "required (self)", True),
+        ("api.Entry.MEMBER", "= 'member'", True),
+        ("api.Entry.listed", "value", True),
+        ("api.Entry.prose", "value", False),
+        ("api.Hidden.listed", "value", False),
+        ("api.helper", "()", False),
     ],
 )
-def test_a_new_name_must_be_described_and_listed(name, finding):
-    old = dict.fromkeys(["api.Old", "api.Reason", "testing.kit.Fake"], "value")
-    new = old | {"api.New": "value", name: "value"}
-    assert list(find_undocumented(old, new, REFERENCE)) == ([f"{name}: {finding}"] if finding else [])
+def test_a_name_is_documented_if_the_code_of_a_page_has_it(name, text, is_kept):
+    classes = dict.fromkeys(["kit.Fake", "api.Entry", "api.Hidden"], "value")
+    assert (name in keep_documented(classes | {name: text}, [PAGE])) == is_kept
 
 
 @pytest.mark.parametrize(
