@@ -105,11 +105,8 @@ lazy from cronstable.model.lease import Won as Won
 lazy from cronstable.model.lease import may_be_record as may_be_record
 lazy from cronstable.model.metrics import Histogram as Histogram
 lazy from cronstable.model.metrics import JobMetrics as JobMetrics
-lazy from cronstable.model.metrics import JobTally as JobTally
 lazy from cronstable.model.metrics import Metrics as Metrics
 lazy from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
-lazy from cronstable.model.metrics import NotifierTally as NotifierTally
-lazy from cronstable.model.metrics import Tally as Tally
 lazy from cronstable.model.policies import ClusterPolicy as ClusterPolicy
 lazy from cronstable.model.policies import ConcurrencyPolicy as ConcurrencyPolicy
 lazy from cronstable.model.policies import FailsWhen as FailsWhen
@@ -168,11 +165,9 @@ lazy from cronstable.plugin.contract.commands import UnmuteJobs as UnmuteJobs
 lazy from cronstable.plugin.contract.election import Adjustable as Adjustable
 lazy from cronstable.plugin.contract.election import Election as Election
 lazy from cronstable.plugin.contract.election import ElectionContext as ElectionContext
-lazy from cronstable.plugin.contract.election import Hasty as Hasty
 lazy from cronstable.plugin.contract.election import Observable as Observable
 lazy from cronstable.plugin.contract.election import RebootLedger as RebootLedger
 lazy from cronstable.plugin.contract.election import Refreshable as Refreshable
-lazy from cronstable.plugin.contract.election import Rehearsable as Rehearsable
 lazy from cronstable.plugin.contract.election import SupportsDrain as SupportsDrain
 lazy from cronstable.plugin.contract.election import SupportsFastStop as SupportsFastStop
 lazy from cronstable.plugin.contract.election import SupportsPreflight as SupportsPreflight
@@ -187,7 +182,6 @@ lazy from cronstable.plugin.contract.host import ReloadHealth as ReloadHealth
 lazy from cronstable.plugin.contract.host import Service as Service
 lazy from cronstable.plugin.contract.host import SlotView as SlotView
 lazy from cronstable.plugin.contract.host import StateStatus as StateStatus
-lazy from cronstable.plugin.contract.lease_store import Claimant as Claimant
 lazy from cronstable.plugin.contract.lease_store import ClaimLog as ClaimLog
 lazy from cronstable.plugin.contract.lease_store import Claims as Claims
 lazy from cronstable.plugin.contract.lease_store import HasClaimLog as HasClaimLog
@@ -200,7 +194,6 @@ lazy from cronstable.plugin.contract.log_store import LogStore as LogStore
 lazy from cronstable.plugin.contract.log_store import LogWriter as LogWriter
 lazy from cronstable.plugin.contract.log_store import StoredLog as StoredLog
 lazy from cronstable.plugin.contract.notifier import AlertGroup as AlertGroup
-lazy from cronstable.plugin.contract.notifier import Bounded as Bounded
 lazy from cronstable.plugin.contract.notifier import ClosesIncidents as ClosesIncidents
 lazy from cronstable.plugin.contract.notifier import HasPagers as HasPagers
 lazy from cronstable.plugin.contract.notifier import HasReceivers as HasReceivers
@@ -233,7 +226,6 @@ lazy from cronstable.plugin.contract.state_store import HasReserve as HasReserve
 lazy from cronstable.plugin.contract.state_store import HasWarning as HasWarning
 lazy from cronstable.plugin.contract.state_store import Inspectable as Inspectable
 lazy from cronstable.plugin.contract.state_store import LockCount as LockCount
-lazy from cronstable.plugin.contract.state_store import Locking as Locking
 lazy from cronstable.plugin.contract.state_store import RecordsUnreadable as RecordsUnreadable
 lazy from cronstable.plugin.contract.state_store import StateStore as StateStore
 lazy from cronstable.plugin.contract.state_store import StoredRecord as StoredRecord

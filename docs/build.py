@@ -194,8 +194,6 @@ def _summarize_name(name: str) -> str:
     node = _find_definition(name)
     if isinstance(node, ast.ClassDef | ast.FunctionDef):
         return (ast.get_docstring(node) or "").partition("\n")[0].replace("``", "`")
-    if isinstance(node.value, ast.Name):
-        return f"An older name of `{node.value.id}`."
     return f"`{_format_assigned(node)}`".replace("|", r"\|")
 
 

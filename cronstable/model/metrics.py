@@ -111,9 +111,3 @@ class Metrics:
     leader_transitions: int = 0
     quorum_transitions: int = 0
     notifiers: Mapping[str, NotifierMetrics] = field(default_factory=lambda: MappingProxyType({}))
-
-
-# Older names that remain public.
-JobTally = JobMetrics
-NotifierTally = NotifierMetrics
-Tally = Metrics

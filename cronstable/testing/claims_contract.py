@@ -43,14 +43,14 @@ class ClaimLogContract(AsyncContractKit, suite=True):
     ttl: Seconds = TTL
     lies_in_the_lease: bool = False
 
-    async def leading(self, door: LeaseHarness) -> tuple[LeaseStore, ClaimLog, Grant]:
+    async def leading(self, harness: LeaseHarness) -> tuple[LeaseStore, ClaimLog, Grant]:
         """Acquire the lease as node A. Return the store, its claim log and the grant."""
-        store = door.store()
+        store = harness.store()
         return store, log_of(store), expect_held(await store.acquire(A, self.ttl, nonce="n1"))
 
-    async def succeeded(self, door: LeaseHarness) -> tuple[ClaimLog, Grant]:
+    async def succeeded(self, harness: LeaseHarness) -> tuple[ClaimLog, Grant]:
         """Take the lease over as node B. Return B's claim log and grant."""
-        store = door.store()
+        store = harness.store()
         seen = await observe_held(store)
         return log_of(store), expect_held(await store.acquire(B, self.ttl, nonce="n2", over=seen))
 

@@ -321,8 +321,3 @@ class ClaimFaultContract(_FaultContract, suite=True):
         new = expect_held(await other.acquire(B, self.ttl, nonce="n2", over=seen))
         assert await log_of(other).read(1) == RECORD
         assert await log_of(other).append(new, 1, OTHER) == Taken(RECORD)
-
-
-# Earlier public names.
-RollbackDoor = RollbackHarness
-ExpiryDoor = ExpiryHarness

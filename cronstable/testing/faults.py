@@ -205,7 +205,3 @@ class _FaultyLease(FaultyStore):
 
     def _next_fault(self, operation: str) -> Fault | None:
         return self._owner._next_fault(operation)
-
-
-# Earlier public names.
-BackDoor = Tamper

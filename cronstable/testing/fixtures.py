@@ -1,17 +1,10 @@
-"""The kit's pytest plugin. It provides ``memory_path``, ``free_ports``, and the two names of a module's harness.
+"""The kit's pytest plugin. It provides the fixtures ``memory_path`` and ``free_ports``."""
 
-A module names its fixture ``harness`` or, as in earlier releases, ``door``. The suites request ``door``. Its default
-here returns ``harness``, and a module's own ``door`` overrides that default.
-"""
-
-import functools
-import inspect
 import os
 import socket
 import tempfile
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -56,22 +49,3 @@ def free_ports() -> Callable[[int], list[int]]:
     """Return a function that reserves a number of free loopback ports. No port is returned twice."""
     free = filter(_is_free, _iterate_ports())
     return lambda count: [next(free) for _ in range(count)]
-
-
-@pytest.fixture
-def door(harness: object) -> object:
-    """Return the fixture ``harness`` under its earlier name, for the contract suites of cronstable."""
-    return harness
-
-
-def request_as_door(test: Callable[..., Awaitable[None]]) -> Callable[..., Any]:
-    """Make pytest fill the ``harness`` parameter of a shipped test from ``door``. Return other tests unchanged."""
-    shipped = test.__module__.startswith("cronstable.testing.")
-    if not shipped or list(inspect.signature(test).parameters) != ["self", "harness"]:
-        return test
-
-    async def run(self: object, door: object) -> None:
-        await test(self, door)
-
-    vars(run)["__signature__"] = inspect.signature(run)
-    return functools.wraps(test)(run)

@@ -52,7 +52,7 @@ def explain_failures(test: Callable[..., Any]) -> Callable[..., Any]:
     async def run_async(*args: Any, **kwargs: Any) -> None:
         async with AsyncExitStack() as handles:
             with _explain(promise), ExitStack() as patches:
-                _record_harness(kwargs.get("door", args[-1]), patches, handles)
+                _record_harness(kwargs.get("harness", args[-1]), patches, handles)
                 await test(*args, **kwargs)
 
     return run_async if inspect.iscoroutinefunction(test) else run

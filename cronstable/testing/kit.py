@@ -8,7 +8,6 @@ from typing import ClassVar
 import pytest
 
 from cronstable.testing.clock import run_virtual
-from cronstable.testing.fixtures import request_as_door
 from cronstable.testing.history import explain_failures
 
 SKIP_MARKS = frozenset({"skip", "skipif", "xfail"})
@@ -22,11 +21,7 @@ class ContractKit:
     def __init_subclass__(cls, *, suite: bool = False, **kwargs: object) -> None:
         super().__init_subclass__(**kwargs)
         if suite:
-            own = {
-                name: explain_failures(request_as_door(test))
-                for name, test in vars(cls).items()
-                if name.startswith("test_")
-            }
+            own = {name: explain_failures(test) for name, test in vars(cls).items() if name.startswith("test_")}
             for name, test in own.items():
                 setattr(cls, name, test)
             cls._kit_tests = {**cls._kit_tests, **own}
@@ -93,9 +88,3 @@ def violations(suite: type[ContractKit], fixture: Callable[[], object]) -> dict[
         except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 - a planted bug may raise anything
             failed[name] = "\n".join([f"{type(error).__name__}: {error}", *getattr(error, "__notes__", ())])
     return failed
-
-
-# Earlier public names.
-EXCUSES = SKIP_MARKS
-tampered = find_overridden
-excused = find_skip_marks

@@ -514,9 +514,3 @@ class LeaseStoreContract(AsyncContractKit, suite=True):
             if isinstance(handle, SupportsClose):
                 await handle.aclose()
         await until(lambda: harness.connections() <= before, within=self.ttl, what="'all connections are closed'")
-
-
-# Earlier public names.
-LeaseDoor = LeaseHarness
-granted = expect_held
-shown = expect_seen

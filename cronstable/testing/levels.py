@@ -146,8 +146,3 @@ def _list_missing(level: Level, present: list[type[ContractKit]], declared: froz
 
 def _has_suite(suites: Iterable[type[ContractKit]], kit: type[ContractKit]) -> bool:
     return any(issubclass(suite, kit) for suite in suites)
-
-
-# Earlier public names.
-NEEDED = SUITES_BY_LEVEL
-OWED = SUITES_BY_CAPABILITY

@@ -22,9 +22,9 @@ class RebootMarksContract(AsyncContractKit, suite=True):
 
     ttl: Seconds = TTL
 
-    async def leading(self, door: LeaseHarness) -> tuple[RebootMarks, Grant]:
+    async def leading(self, harness: LeaseHarness) -> tuple[RebootMarks, Grant]:
         """Acquire the lease as node A. Return the store and the grant."""
-        store = door.store()
+        store = harness.store()
         return marks_of(store), expect_held(await store.acquire(A, self.ttl, nonce="n1"))
 
     async def test_nothing_is_marked_at_first(self, harness: LeaseHarness) -> None:

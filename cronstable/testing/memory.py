@@ -278,7 +278,3 @@ class MemoryHarness:
         await anyio.lowlevel.checkpoint()
         if self._down:
             raise StoreUnavailable("the memory store is down")
-
-
-# Earlier public names.
-MemoryDoor = MemoryHarness

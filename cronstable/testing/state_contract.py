@@ -89,9 +89,9 @@ class StateHarness(Protocol):
         """Return a context manager inside which the store is unavailable to all handles."""
 
 
-async def open_store(door: StateHarness) -> StateStore:
+async def open_store(harness: StateHarness) -> StateStore:
     """Return a new, opened handle on the store."""
-    store = door.store()
+    store = harness.store()
     await store.open()
     return store
 
@@ -110,12 +110,8 @@ def expect_document(document: Document | None) -> Document:
 class StateStoreContract(AsyncContractKit, suite=True):
     """The tests that every state store must pass."""
 
-    crowd = 4  # the earlier name of ``concurrency``
-
-    @property
-    def concurrency(self) -> int:
-        """The number of handles that write at once. A subclass may set another number."""
-        return self.crowd
+    concurrency = 4
+    """The number of handles that write at once. A subclass may set another number."""
 
     # -- streams ------------------------------------------------------------------------------------------------------
 
@@ -575,9 +571,3 @@ class StateStoreContract(AsyncContractKit, suite=True):
             await store.lease("l").release(grant, ())
             harness.step_clock(-3600.0)
         assert sorted(set(fences)) == fences
-
-
-# Earlier public names.
-StateDoor = StateHarness
-opened = open_store
-written = expect_document

@@ -1,4 +1,4 @@
-"""The names of ``cronstable.api``, its aliases, and the example of each hook."""
+"""The names of ``cronstable.api``, and the example of each hook."""
 
 import ast
 import inspect
@@ -24,23 +24,6 @@ def test_every_name_is_imported_lazily_and_exported_to_type_checkers() -> None:
     imports = [node for node in ast.parse(inspect.getsource(cronstable.api)).body if isinstance(node, ast.ImportFrom)]
     exported = [alias.name for node in imports for alias in node.names if node.is_lazy and alias.asname == alias.name]
     assert sorted(exported) == cronstable.api.__all__
-
-
-@pytest.mark.parametrize(
-    ("old", "new"),
-    [
-        ("Bounded", "HasSendTimeout"),
-        ("Claimant", "HasClaimLog"),
-        ("Hasty", "SupportsFastStop"),
-        ("Locking", "HasLockCounts"),
-        ("Rehearsable", "SupportsPreflight"),
-        ("Tally", "Metrics"),
-        ("JobTally", "JobMetrics"),
-        ("NotifierTally", "NotifierMetrics"),
-    ],
-)
-def test_old_names_are_aliases(old, new):
-    assert getattr(cronstable.api, old) is getattr(cronstable.api, new)
 
 
 def test_the_api_has_no_other_name() -> None:

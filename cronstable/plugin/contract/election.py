@@ -122,8 +122,3 @@ class RebootLedger(Protocol):
 
         A PreferLeader run without quorum is recorded after its start.
         """
-
-
-# Older public names.
-Hasty = SupportsFastStop
-Rehearsable = SupportsPreflight

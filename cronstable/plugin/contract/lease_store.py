@@ -165,7 +165,3 @@ class StartKeys(Protocol):
 
     async def swap_start_keys(self, shard: int, before: bytes, after: bytes) -> bool:
         """Write ``after`` atomically and durably if the shard holds ``before``. After False, the host reads again."""
-
-
-# Older public name.
-Claimant = HasClaimLog

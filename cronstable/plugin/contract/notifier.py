@@ -171,7 +171,3 @@ class HasPagers(Protocol):
 
     async def is_pager(self, receiver: str) -> bool:
         """Return True if the receiver needs one message for each job. Raise like ``send``."""
-
-
-# Older public name.
-Bounded = HasSendTimeout

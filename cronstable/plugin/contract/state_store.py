@@ -218,7 +218,3 @@ class HasReserve(Protocol):
 
     async def write_reserve(self, data: bytes) -> None:
         """Durably replace the data. The host calls this after each start too, so that the space can be allocated."""
-
-
-# Older public name.
-Locking = HasLockCounts

@@ -522,8 +522,3 @@ async def test_leases_of_a_faulty_store_follow_its_plan() -> None:
         await lease.observe()
     store.down = False
     assert not isinstance(await store.lease("l").acquire(A, TTL, nonce="n2"), Held)
-
-
-@pytest.mark.parametrize("name", ["concurrency", "crowd"])
-def test_a_suite_sets_its_concurrency_under_either_name(name):
-    assert type("Suite", (StateStoreContract,), {name: 2})().concurrency == 2
