@@ -145,7 +145,7 @@ def _parse_description(text):
 
 
 def keep_documented(surface, pages):
-    """Return the part of a surface whose names occur in the code of these Markdown texts. A member needs its class too."""
+    """Return the names that occur in the code of these Markdown texts. A member needs its class too."""
     code = [
         span for page in pages for span in re.findall(r"```.*?```|`[^`]+`|^### \w+$", page, re.DOTALL | re.MULTILINE)
     ]
