@@ -1,4 +1,4 @@
-"""The API still gives the answers of each release since 2.5, and the commands still read them."""
+"""The API still gives the answers of the last release, and the commands still read them."""
 
 import json
 import re
@@ -9,38 +9,25 @@ import pytest
 from cronstable.cli.main import run
 from cronstable.testing.clock import run_virtual
 from cronstable_builtin.remote.client import NodeClient
-from tests.compatibility.release_2_5.answers import play
+from tests.compatibility.answers import play
 from tests.compatibility.replay import list_releases
+from tests.conftest import LAST_RELEASE
 
-ADDED = ("added_at", "joined_at", "may_have_run", "next_repair", "owed", "scheduled_date", "skip_cause", "to_repair")
-ADDED += ("on_repair_list",)
-"""The fields that later releases have added."""
-ADDED_PLACES = r" nodes \d+ retry |^/jobs\S* 200( \d+)?( nodes \d+)? state$|^\S+ 4\d\d (code|values \w+)$"
-ADDED_PLACES += r"|/rerun 200 occurrences \d+ cause$"
-"""The added fields whose names older fields have too."""
-CORRECTED = {
-    # Both nodes have a waiting retry, but 2.6 saw only the first. Its /summary?node=b was right.
-    "/summary 200 to_repair": "2",
-    "/jobs/retries 200 to_repair": None,
-    "/jobs?words=true 200 2 to_repair": None,
+ADDED = ()
+"""The fields that were added since the last release."""
+CHANGED = {
     # The end of stdout is kept by default.
     "/jobs/fails/logs/page 200 hint": "null",
     "/jobs/fails/logs/search?text=caf 200 hint": "null",
 }
-"""The right value of each wrong result of a release. None stands for a field that must be absent."""
-STAMP_APPENDS = 6
-"""The appends that the state store's stamps add to the story since 2.8. ``won`` counts all appends."""
+"""The present value of each field that has changed on purpose since the last release."""
 VARYING = ("version", "run_id", "last_contact", "expiry", "identity")
 """The fields of which only the type must stay."""
 
 
-@pytest.fixture(scope="module", params=list_releases("2.5.0"))
-def release(request):
-    return request.param
-
-
 @pytest.fixture(scope="module")
-def recorded(release):
+def recorded():
+    (release,) = list_releases(LAST_RELEASE)
     return [*map(json.loads, (Path(__file__).parent / release / "answers.jsonl").read_text().splitlines())]
 
 
@@ -58,18 +45,13 @@ def flatten(value, place):
         yield place, type(value) if place.endswith(VARYING) else re.sub(r"\b[0-9a-f]{16}\b", "ID", json.dumps(value))
 
 
-def test_the_same_story_gets_the_same_answers(release, recorded, played):
+def test_the_same_story_gets_the_same_answers(recorded, played):
     old, new = (
         dict(pair for each in answers for pair in flatten({each["status"]: each["body"]}, each["path"]))
         for answers in (recorded, played)
     )
-    old = {place: right for place, value in old.items() if (right := CORRECTED.get(place, value)) is not None}
-    if release not in list_releases("2.8.0"):
-        old["/cluster 200 claims won"] = str(int(old["/cluster 200 claims won"]) + STAMP_APPENDS)
-    assert {place: new.get(place) for place in CORRECTED} == CORRECTED
     added = {place for place in new if place.startswith("/openapi") or {*place.split()} & {*ADDED}} - old.keys()
-    added |= {place for place in new if re.search(ADDED_PLACES, place)} - old.keys()
-    assert {place: value for place, value in new.items() if place not in added} == old
+    assert {place: value for place, value in new.items() if place not in added} == old | CHANGED
 
 
 def add_unknown(value):

@@ -10,7 +10,7 @@ data/ was written by commit 3ad36d14 on etcd 3.4, PostgreSQL 15, Redis 7.0, Cons
 
 It repeats the recordings of 2.9, and adds a single daemon whose file relies on the defaults. additions.py has the
 fields that 2.10 has added, and job_sets.py has the IDs of hand-written files. The same commit gave answers.jsonl, as
-../release_2_5/answers.py describes. openapi.json is its GET /openapi.json.
+../answers.py describes. openapi.json is its GET /openapi.json.
 """
 
 import signal

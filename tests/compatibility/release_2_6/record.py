@@ -8,7 +8,6 @@ data/ was written by commit bde8733c on etcd 3.4, PostgreSQL 15, Redis 7.0, Cons
     .venv/bin/python -m tests.compatibility.release_2_6.record /tmp/venv/bin/python NEW_DIRECTORY
 
 It repeats the recordings of 2.5, and adds a cluster in which one node has missed a deployment.
-The same commit gave answers.jsonl, as ../release_2_5/answers.py describes.
 """
 
 import sys

@@ -9,7 +9,6 @@ data/ was written by commit 915c0f7b on etcd 3.4, PostgreSQL 15, Redis 7.0, Cons
     .venv/bin/python -m tests.compatibility.release_2_7.record /tmp/venv/bin/python NEW_DIRECTORY
 
 It repeats the recordings of 2.6 with their lists of actions, and adds a cluster whose store is restored from a backup.
-The same commit gave answers.jsonl, as ../release_2_5/answers.py describes. openapi.json is its GET /openapi.json.
 """
 
 import shutil

@@ -9,8 +9,7 @@ data/ was written by commit 97b5533c on etcd 3.4, PostgreSQL 15, Redis 7.0, Cons
     .venv/bin/python -m tests.compatibility.release_2_8.record /tmp/venv/bin/python NEW_DIRECTORY
 
 It repeats the recordings of 2.7, and adds a store that ``state restore`` has filled. additions.py has the fields that
-only a fault or a rare edit leaves. The same commit gave answers.jsonl, as ../release_2_5/answers.py describes.
-openapi.json is its GET /openapi.json.
+only a fault or a rare edit leaves.
 """
 
 import shutil

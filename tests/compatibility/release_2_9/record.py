@@ -9,8 +9,7 @@ data/ was written by commit b729764d on etcd 3.4, PostgreSQL 15, Redis 7.0, Cons
     .venv/bin/python -m tests.compatibility.release_2_9.record /tmp/venv/bin/python NEW_DIRECTORY
 
 It repeats the recordings of 2.8. additions.py has the fields that 2.9 has added, and from_cron.py has the output of
-``import crontab --all``. The same commit gave answers.jsonl, as ../release_2_5/answers.py describes. openapi.json is
-its GET /openapi.json.
+``import crontab --all``.
 """
 
 import sys

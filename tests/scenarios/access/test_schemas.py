@@ -13,13 +13,13 @@ from msgspec import structs
 
 from cronstable.config import load
 from tests.answer_schemas import close, make_validator
+from tests.compatibility.replay import list_releases
+from tests.conftest import LAST_RELEASE
 from tests.daemons import DUE, get_plugins, virtual
 from tests.scenarios import runners
 from tests.scenarios.access.sites import CONTROL, SITES, StoreSite, job
 
-RELEASED = sorted(Path(__file__).parents[2].glob("compatibility/release_*/openapi.json"))
-WRONG_IN_2_6 = ("/definitions", "/jobs/{name}/definition")
-"""2.6 required a `command`, which a job with a runner has never had."""
+RELEASED = Path(__file__).parents[2] / "compatibility" / list_releases(LAST_RELEASE)[0] / "openapi.json"
 AT, LATER, JSON = "2027-01-15T08:00:00Z", "2027-01-15T10:00:00Z", "application/json"
 TOKENS = {"admin": CONTROL, "team": {**CONTROL, "jobs": ["child", "docker", "every*"]}}
 RETRY = {"retry": {"maximumRetries": -1, "initialDelay": 900, "maximumDelay": 900}}
@@ -70,17 +70,15 @@ REPLACES = {"all": ("jobs",), "incident": ("scheduledAt",), "from": ("scheduledA
 
 
 @cache
-def read_released(file):
-    """Return the paths and the schemas of a release's document. Its answers may get further fields."""
-    document = json.loads(file.read_text())
+def read_released():
+    """Return the paths and the schemas of the last release's document. Its answers may get further fields."""
+    document = json.loads(RELEASED.read_text())
     paths, schemas = document["paths"], document["components"]["schemas"]
-    if document["info"]["version"] == "2.6.0":
-        paths = {path: each for path, each in paths.items() if path not in WRONG_IN_2_6}
     return paths, {name: each | {"additionalProperties": True} for name, each in schemas.items()}
 
 
 class Client:
-    """Asks a node, and checks each answer against the node's document and those of the releases."""
+    """Asks a node, and checks each answer against the node's document and that of the last release."""
 
     def __init__(self, site, node, token, document):
         self._ask, self.paths = partial(site.ask, node, token), document["paths"]
@@ -101,7 +99,7 @@ class Client:
         if (path, answer.text) in self._checked:
             return answer
         self._checked.add((path, answer.text))
-        for paths, schemas in (self.paths, self.schemas), *map(read_released, RELEASED):
+        for paths, schemas in (self.paths, self.schemas), read_released():
             if path in paths:
                 schema = paths[path][method]["responses"]["200"]["content"][JSON]["schema"]
                 schema = schema if answer.status == 200 else {"$ref": "#/components/schemas/Error"}

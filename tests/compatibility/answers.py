@@ -1,8 +1,8 @@
 """Plays one story on virtual time, and asks the API about it. Never record over answers.jsonl.
 
-Commit 1efaa984 gave those answers. Export it as record.py says, and then run:
+A release's folder has the answers of its commit. Export that commit as the folder's record.py says, and then run:
 
-    PYTHONPATH=/tmp/release .venv/bin/python tests/compatibility/release_2_5/answers.py > NEW_FILE
+    PYTHONPATH=/tmp/release .venv/bin/python tests/compatibility/answers.py > NEW_FILE
 """
 
 import json
