@@ -3,13 +3,16 @@
 JSON keeps its own values, such as the outcome ``success``. The functions here translate them.
 """
 
+import re
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final
 
-from cronstable.model import older_texts
 from cronstable.model.decision import STUCK, Reason
 from cronstable.model.runs import Outcome, RowKind, RunRecord, classify_row
+
+_BLOCKED_WORDS: Final = r" (failed|has no result|was (cancelled|interrupted|skipped)|is disabled)([,;]| and |$)"
+"""Stored skips up to 2.9 have no cause, and only these words. Do not adapt the pattern to a new wording."""
 
 
 class State(StrEnum):
@@ -93,7 +96,7 @@ def name_row(
 
 def _is_blocked(cause: str | None, detail: str | None) -> bool:
     if cause is None:
-        return older_texts.names_parent_without_success(detail or "")
+        return re.search(_BLOCKED_WORDS, detail or "") is not None
     return cause == PARENT_NOT_OK
 
 

@@ -36,7 +36,7 @@ class LimitedJson(TypedDict):
 
 
 class TaggedJson(TypedDict, total=False):
-    tags: Annotated[list[str], Meta(description="The values of `tag`. A node before 2.8 ignores that parameter.")]
+    tags: Annotated[list[str], Meta(description="The values of `tag`.")]
 
 
 class ZonedJson(TypedDict):

@@ -55,7 +55,7 @@ class Code(StrEnum):
 
 
 class CodedJson(TypedDict, total=False):
-    code: Annotated[str, Meta(examples=[code.value for code in Code], description="Why it is refused. Since 2.10.")]
+    code: Annotated[str, Meta(examples=[code.value for code in Code], description="Why it is refused.")]
     values: Annotated[Values, Meta(description="The facts that belong to `code`.")]
 
 

@@ -13,7 +13,6 @@ from typing import Any, Final, TypeGuard, cast
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 import click
-import msgspec
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
@@ -291,7 +290,7 @@ class NodeClient:
         if status != http.HTTPStatus.OK:
             refusal = str(document.get("error", f"status {status}"))
             message = word_refusal(refusal, document, read_job(path))
-            if is_about_node(status, refusal, document):
+            if is_about_node(status, document):
                 message = f"{self.label}: {message}"
             if status == http.HTTPStatus.UNAUTHORIZED:
                 if self.proxy_login:
@@ -348,7 +347,7 @@ def build_job_path(job: str, rest: str = "") -> str:
     return f"/jobs/{quote(job, safe='')}{rest}"
 
 
-def _parse_json(body: bytes) -> Any:
+def _parse_json(body: bytes | str) -> Any:
     try:
         return json.loads(body)
     except ValueError:
@@ -374,10 +373,7 @@ def _parse_events(response: http.client.HTTPResponse) -> Generator[Message]:
 
 
 def _parse_data(data: str) -> EventData:
-    try:
-        parsed: EventData | None = msgspec.json.decode(data)
-    except msgspec.DecodeError:
-        parsed = _parse_json(data.encode())  # This one is slower, but accepts lone surrogates.
+    parsed: EventData | None = _parse_json(data)
     return parsed if isinstance(parsed, dict) else {}
 
 

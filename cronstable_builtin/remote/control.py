@@ -1,6 +1,6 @@
 """The commands ``pause``, ``resume``, ``drain`` and ``undrain``. ``mute.py`` uses the public helpers."""
 
-import re
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
@@ -11,12 +11,11 @@ import click
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import read_clock, read_iso
 from cronstable.cli.terminal import convert_times, format_time, is_terminal, sanitize, show_json
-from cronstable.cron.lengths import parse_length
+from cronstable.cron.lengths import parse_seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import ChangeJson, DrainedJson, PausedJson
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.answers.refusals import Code
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
 from cronstable_builtin.remote.overlap import Declined, can_ask
@@ -27,8 +26,6 @@ from cronstable_builtin.remote.time_of_day import choose_shown_zone, find_next, 
 
 MAX_OTHER_ANSWERS: Final = 150
 """How often in a row another node may answer while ``--wait`` looks for the drained one behind a load balancer."""
-_SINGLE_UNIT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(min|[smhdw]?)", re.IGNORECASE)
-"""The spellings that only ``--for`` accepts: no unit, ``min``, a space before the unit, and upper case."""
 _ENDING_VERBS: Final = ("resume", "unmute")
 
 jobs_argument = click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
@@ -198,21 +195,12 @@ def send[A: ChangeJson](
 ) -> tuple[A, str | None]:
     """Send the command ``verb``. Return the answer, and the warning that the user has accepted before, if any."""
     path = f"/{verb}" if selection else build_job_path(jobs[0], f"/{verb}")
-
-    def send_with(options: dict[str, Json]) -> tuple[A, str | None]:
-        accepted = None
-        if not yes and can_ask():
-            accepted = _confirm_shortening(node, kind, verb, (selection or {"jobs": [*jobs]}) | options)
-        return _post(node, kind, path, selection | options or None), accepted
-
     if selection.get("all") and not yes:
-        try:
-            return send_with(body | {"keepOthers": True})
-        except ErrorResponse as error:
-            if not _lacks_key(error, "keepOthers"):
-                raise
-            # A node before 2.9 cannot keep a pause. It has changed nothing yet.
-    return send_with(body)
+        body = body | {"keepOthers": True}
+    accepted = None
+    if not yes and can_ask():
+        accepted = _confirm_shortening(node, kind, verb, (selection or {"jobs": [*jobs]}) | body)
+    return node.post(kind, path, selection | body or None), accepted
 
 
 def _confirm_shortening(node: NodeClient, kind: type[ChangeJson], verb: str, body: dict[str, Json]) -> str | None:
@@ -220,7 +208,7 @@ def _confirm_shortening(node: NodeClient, kind: type[ChangeJson], verb: str, bod
     try:
         plan = node.post(kind, f"/{verb}", body | {"dryRun": True})
     except ErrorResponse:
-        return None  # The node is older than 2.8, or the real request gets the same refusal.
+        return None  # The real request gets the same refusal.
     if not plan.get("shortens"):
         return None
     _warn(plan)
@@ -236,21 +224,6 @@ def show_others(response: ChangeJson, verb: str, accepted: str | None) -> None:
         _warn(response)
     if kept := name_kept(response, remedy=verb if verb in _ENDING_VERBS else None):
         click.echo(f"cronstable: {convert_times(sanitize(kept), UTC)}", err=True)
-
-
-def _post[A: ChangeJson](node: NodeClient, kind: type[A], path: str, body: dict[str, Json] | None) -> A:
-    try:
-        return node.post(kind, path, body)
-    except ErrorResponse as error:
-        for key, option in (("tags", "--tag"), ("protect", "--protect")):
-            if _lacks_key(error, key):
-                raise NodeError(f"{node.label}: {option} needs version 2.8, so nothing was changed") from None
-        raise
-
-
-def _lacks_key(error: ErrorResponse, key: str) -> bool:
-    """Return True if the node has refused a request because it does not know this key of the body."""
-    return error.refusal.code == Code.UNKNOWN_KEY and error.refusal.values.get("key") == key
 
 
 def _warn(response: ChangeJson) -> None:
@@ -356,15 +329,9 @@ def show_answer(response: ChangeJson | DrainedJson, as_json: bool, text: str) ->
 
 def _parse_for(text: str) -> float:
     """Convert the value of ``--for`` to seconds, or raise ``click.UsageError``."""
-    if found := _SINGLE_UNIT.fullmatch(text.strip()):
-        unit = found[2][:1].lower() or "s"
-        seconds = parse_length(found[1] + unit)
-    else:
-        seconds = parse_length(text)
-    if seconds is None:
+    seconds = parse_seconds(text)
+    if seconds is None or not math.isfinite(seconds):
         raise click.UsageError(f"--for: {text!r} is not a length (hint: 90s, 30m, 1h30m, 2d)")
-    if text.strip().endswith("M"):
-        click.echo(f"cronstable: warning: {text!r} means minutes; for a month, write 30d", err=True)
     return seconds
 
 

@@ -35,7 +35,7 @@ def fetch_error_lines(client: NodeClient, runs: Iterable[tuple[str, str]]) -> di
 def fetch_error_line(client: NodeClient, job: str, run_id: str | None, timeout: Seconds = TOTAL_TIMEOUT) -> str:
     """Return the error line of a failed run.
 
-    It is empty if the output is gone, the token may not read it, or the node is slow or older than 2.9.
+    It is empty if the output is gone, the token may not read it, or the node is slow.
     """
     if not run_id:
         return ""

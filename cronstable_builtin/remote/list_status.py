@@ -31,13 +31,7 @@ from cronstable.cli.terminal import (
 )
 from cronstable.model.printable import format_span
 from cronstable.model.state_words import State, name_json_row, name_state, rank_state
-from cronstable_builtin.answers.job_state import (
-    TROUBLE,
-    JobPart,
-    add_states,
-    count_doubtful,
-    select_node,
-)
+from cronstable_builtin.answers.job_state import TROUBLE, JobPart, count_doubtful, select_node
 from cronstable_builtin.answers.jobs import JobJson, PauseStateJson
 from cronstable_builtin.answers.runs import RunJson
 from cronstable_builtin.answers.summary import SummaryJson
@@ -272,11 +266,7 @@ def _format_last(entry: JobJson) -> Cell:
 
 
 def _fetch_jobs(node: NodeClient, ran_on: str | None) -> list[JobJson]:
-    entries = node.get_rows(JobJson, f"/jobs{build_query(words='true', node=ran_on)}")
-    for entry in entries:
-        if "state" not in entry:  # The node is older than 2.8.
-            add_states(entry)
-    return entries
+    return node.get_rows(JobJson, f"/jobs{build_query(words='true', node=ran_on)}")
 
 
 def _select(entries: list[JobJson], selection: Selection) -> list[JobJson]:

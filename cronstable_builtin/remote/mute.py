@@ -120,8 +120,6 @@ def _send(
     except ErrorResponse as error:
         if error.refusal.code in (Code.BAD_PAUSE_LENGTH, Code.BAD_PAUSE_END):
             raise NodeError(_BAD_LENGTH) from None
-        if error.refusal.code == Code.NO_ROUTE:
-            raise NodeError(f"{node.label} has no mutes, so nothing was changed; they need version 2.10") from None
         raise
 
 

@@ -52,9 +52,6 @@ def list_effects(node: NodeClient, selection: Selection, pause: PauseStateJson) 
     parents, children = _link_jobs(entries)
     paused = [str(each.get("name")) for each in selection.filter([*entries.values()])]
     affected = _follow(paused, children)
-    is_old_node = not any("state" in each for each in entries.values())  # From 2.8 on, its answer names them.
-    if is_old_node and (others := ", ".join(affected[len(paused) :])):
-        yield f"the pause also affects the jobs that come after {'it' if len(paused) == 1 else 'them'}: {others}"
     length = (read_time(pause.get("until")) or 0) - (read_time(pause.get("since")) or 0)
     soon = [name for name in affected if _may_be_due(entries[name], length)]
     keys = dict(_fetch_keys(node, _follow(soon, parents)))

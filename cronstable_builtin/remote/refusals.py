@@ -8,7 +8,6 @@ from typing import Final
 from urllib.parse import unquote
 
 from cronstable.cli.terminal import convert_times, sanitize
-from cronstable.model import older_texts
 from cronstable_builtin.answers.refusals import Code, CodedJson, Refusal
 from cronstable_builtin.answers.requests import MAX_PAUSE_SECONDS
 
@@ -64,18 +63,14 @@ _ABOUT_REQUEST: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatu
 
 
 def read_refusal(text: str, answer: CodedJson) -> Refusal:
-    """Return the refusal whose ``text`` stands in ``answer``."""
-    if "code" not in answer:
-        return Refusal(text, *older_texts.read_refusal(text))
+    """Return the refusal whose ``text`` stands in ``answer``. A proxy's answer has no code."""
     values = answer.get("values")
-    return Refusal(text, str(answer["code"]), values if isinstance(values, dict) else {})
+    return Refusal(text, str(answer.get("code", Code.OTHER)), values if isinstance(values, dict) else {})
 
 
 def word_refusal(text: str, answer: CodedJson, job: str | None = None, zone: tzinfo | None = UTC) -> str:
     """Return the refusal whose ``text`` stands in ``answer`` as a command prints it, with short times in ``zone``."""
     worded = _fill_in(read_refusal(text, answer), job)
-    if worded is None and "code" not in answer:
-        worded = older_texts.reword_refusal(text, job, can_force="admission" in answer)
     return convert_times(sanitize(worded or text), zone)
 
 
@@ -94,13 +89,11 @@ def _fill_in(refusal: Refusal, job: str | None) -> str | None:
         return None  # The field has no option, or a newer node has left out a value.
 
 
-def is_about_node(status: int, text: str, answer: CodedJson) -> bool:
+def is_about_node(status: int, answer: CodedJson) -> bool:
     """Return True if the node is the cause of an error response, so that the message must say which node it is."""
     if status not in _ABOUT_REQUEST:
         return True
-    if "code" not in answer:
-        return older_texts.is_about_node(text, is_forbidden=status == HTTPStatus.FORBIDDEN)
-    return answer["code"] in _ABOUT_NODE
+    return answer.get("code") in _ABOUT_NODE
 
 
 def read_job(path: str) -> str | None:

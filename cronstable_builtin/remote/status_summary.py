@@ -14,14 +14,11 @@ from cronstable.cli.terminal import (
     parse_time,
     sanitize,
 )
-from cronstable.model import older_texts
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State
-from cronstable_builtin.answers.job_state import (
-    BAD_STATES,
-)
+from cronstable_builtin.answers.job_state import BAD_STATES
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.answers.summary import ClusterSummaryJson, NodeCountsJson, ReloadJson, SummaryJson
+from cronstable_builtin.answers.summary import ClusterSummaryJson, NodeCountsJson, SummaryJson
 from cronstable_builtin.remote.client import to_object, to_rows
 from cronstable_builtin.remote.state_table import format_sums, name_job
 from cronstable_builtin.remote.waiting import (
@@ -69,14 +66,9 @@ def format_summary(summary: SummaryJson, entries: Sequence[JobJson]) -> list[Cel
     if isinstance(runs, dict) and runs.get("note"):
         lines.append(Cell(sanitize(runs["note"]), WARNING))
     if isinstance(reload, dict) and reload.get("ok") is False:
-        beginning = "" if read_faults(reload) else "the configuration could not be reloaded: "
+        beginning = "" if reload.get("faults") else "the configuration could not be reloaded: "
         lines.append(Cell(beginning + str(reload.get("error")), BAD))
     return lines
-
-
-def read_faults(reload: ReloadJson) -> str | None:
-    """Return the errors in a node's configuration if the node uses the rest of it, or else None."""
-    return reload.get("faults") or older_texts.read_faults(str(reload.get("error")))
 
 
 def _join_store_errors(conditions: Mapping[str, str | None]) -> Mapping[str, str | None]:

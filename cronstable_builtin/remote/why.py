@@ -18,7 +18,6 @@ from cronstable_builtin.remote.error_hints import fetch_suggestion
 from cronstable_builtin.remote.history.audit import list_node_options
 from cronstable_builtin.remote.node_options import JOB, node_options
 from cronstable_builtin.remote.start_options import read_node_time
-from cronstable_builtin.remote.status_summary import read_faults
 from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
 from cronstable_builtin.remote.waiting import HistoryRow, explain_reason, explain_skip, format_retry
 from cronstable_builtin.remote.why_history import HISTORY, AnyDecision
@@ -137,7 +136,7 @@ def _explain_left_out(node: NodeClient, job: str, names: Collection[str]) -> Ite
         yield f"{job} is not loaded. It may be in a file that has errors{fetch_suggestion(node, [job]) or '.'}"
     with suppress(NodeError):
         reload = to_object(node.get(SummaryJson, "/summary").get("reload"))
-        errors = read_faults(reload) or reload.get("error") or ""
+        errors = reload.get("faults") or reload.get("error") or ""
         yield from (f"  {line.strip()}" for line in errors.strip().splitlines())
 
 

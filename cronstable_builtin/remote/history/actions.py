@@ -17,8 +17,7 @@ from cronstable.cli.terminal import (
 )
 from cronstable.model.printable import format_names
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
-from cronstable_builtin.answers.refusals import Code
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
+from cronstable_builtin.remote.client import NodeClient, to_rows
 from cronstable_builtin.remote.error_hints import warn_of_typos
 from cronstable_builtin.remote.history.audit import INCOMPLETE
 from cronstable_builtin.remote.history.period import Bound, build_period_query, fetch_period, period_options
@@ -60,12 +59,7 @@ def actions_command(
     """
     query = build_period_query(node, Selection(patterns, tags), first, last)
     query.append(("limit", count or (DEFAULT_COUNT if first is None else COUNT_IN_PERIOD)))
-    try:
-        document = fetch_period(node, ActionsJson, "/actions", query)
-    except ErrorResponse as error:
-        if error.refusal.code == Code.NO_ROUTE:
-            raise NodeError(f"{node.label} keeps no record of actions; that needs version 2.7") from None
-        raise
+    document = fetch_period(node, ActionsJson, "/actions", query)
     if as_json:
         show_json(document)
     elif actions := to_rows(document.get("actions")):

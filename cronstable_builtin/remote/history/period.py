@@ -13,7 +13,7 @@ from cronstable.cron.lengths import parse_seconds
 from cronstable.model.clock import Seconds
 from cronstable_builtin.answers.common import Answer, ZonedJson
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.remote.client import NodeClient, NodeError
+from cronstable_builtin.remote.client import NodeClient
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
@@ -82,8 +82,4 @@ def find_common_zone(entries: Sequence[ZonedJson]) -> tzinfo | None:
 
 def fetch_period[A: Answer](node: NodeClient, kind: type[A], path: str, query: Query) -> A:
     """Fetch a document about a period. The node may take minutes to read it."""
-    answer = node.get(kind, f"{path}?{urlencode(query, errors='replace')}", TIMEOUT)
-    if "tag" in dict(query) and "tags" not in answer:
-        # The node has ignored the parameter, so its answer is about other jobs too.
-        raise NodeError(f"{node.label} knows no tags; --tag needs version 2.8")
-    return answer
+    return node.get(kind, f"{path}?{urlencode(query, errors='replace')}", TIMEOUT)

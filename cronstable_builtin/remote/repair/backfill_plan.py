@@ -1,7 +1,7 @@
 """Finds out from the audit what a backfill has to do for a job, and for the jobs that come after it."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import cache, partial
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
 from typing import Final
@@ -17,7 +17,7 @@ from cronstable.model.runs import INTERRUPTED, Params
 from cronstable_builtin.answers.audit import ParentCheckJson
 from cronstable_builtin.answers.jobs import DefinitionsJson, JobJson
 from cronstable_builtin.answers.node import StateJson
-from cronstable_builtin.answers.parent_checks import HIDDEN, MET, NEEDLESS, judge_parent, list_conditions
+from cronstable_builtin.answers.parent_checks import HIDDEN, MET, NEEDLESS, judge_parent
 from cronstable_builtin.answers.runs import RunRowJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.param_options import read_param_options
@@ -134,7 +134,6 @@ class Planner:
         """Sort the ``times`` of a job by the audit's judgement. Force skips the parents only if it ``is_named``."""
         left = Left()
         skips_parents = is_named and self._force
-        accounts = cache(self.open_account)
         for at, judged in times.items():
             if _is_done(job, at, judged):
                 left.succeeded += 1
@@ -147,7 +146,7 @@ class Planner:
             elif judged.cause == MEMBER_LEFT and not job.tracker.params:
                 left.member_left.append(at)
             else:
-                checks = [] if skips_parents else _list_checks(job, at, judged, accounts)
+                checks = [] if skips_parents else judged.parents
                 self._sort_by_parents(left, job, at, judged, checks)
         return left
 
@@ -223,16 +222,6 @@ class Planner:
         """Return the past time in which one of the ``times`` is the job's newest occurrence."""
         following = self.open_account(job).find_next(max(times))
         return min(times), int(self._now) if following is None else following - 1
-
-
-def _list_checks(
-    job: PastRuns, at: EpochSeconds, judged: Judged, open_account: Callable[[str], Account]
-) -> list[ParentCheckJson]:
-    if judged.parents is not None:
-        return judged.parents
-    # The node is older than 2.8.
-    conditions = list_conditions(job.entry.get("parents", ()), job.keys.get("after"))
-    return [open_account(parent).check_as_parent(when, at) for parent, when in conditions.items()]
 
 
 def _is_dismissed(job: PastRuns, judged: Judged) -> bool:

@@ -28,7 +28,7 @@ def confirm_listed(node: NodeClient, query: Query, reason: str, *, dry_run: bool
 
     Only the first plan is carried out, because the user has seen no other.
     """
-    plan = _fetch_plan(node, query)
+    plan = fetch_plan(node, ConfirmPlanJson, PATH, query)
     planned = [*chain.from_iterable(plan["queues"])]
     zone = find_common_zone([*planned, *plan["left_out"]])
     for line in _format_plan(plan, planned, zone):
@@ -42,7 +42,7 @@ def confirm_listed(node: NodeClient, query: Query, reason: str, *, dry_run: bool
         if asks and not click.confirm("Has all of this work succeeded?", err=True):
             raise Declined("nothing was confirmed")
         sender.carry_out(plan)
-        plan = _fetch_plan(node, query)
+        plan = fetch_plan(node, ConfirmPlanJson, PATH, query)
     if as_json:
         show_json({**plan, "confirmed": sender.answers})
     else:
@@ -51,10 +51,6 @@ def confirm_listed(node: NodeClient, query: Query, reason: str, *, dry_run: bool
         return FAILED
     has_warned = any(each.get("warning") for each in sender.answers)
     return choose_exit_code(plan) or (INCOMPLETE if has_warned else OK)
-
-
-def _fetch_plan(node: NodeClient, query: Query) -> ConfirmPlanJson:
-    return fetch_plan(node, ConfirmPlanJson, PATH, query, too_old="release 2.7 or older")
 
 
 def _format_plan(

@@ -7,8 +7,7 @@ from typing import Final
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.terminal import convert_times, format_time, sanitize
 from cronstable_builtin.answers.audit import ConfirmPlanJson, PlanJson, RepairPlanJson, SpanJson
-from cronstable_builtin.answers.refusals import Code
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError
+from cronstable_builtin.remote.client import NodeClient, NodeError
 from cronstable_builtin.remote.history.audit import INCOMPLETE
 from cronstable_builtin.remote.history.period import Query, fetch_period
 
@@ -16,16 +15,9 @@ MAX_LINES: Final = 40
 """The most lines of each part of a plan that is not shown whole."""
 
 
-def fetch_plan[P: (RepairPlanJson, ConfirmPlanJson)](
-    node: NodeClient, kind: type[P], path: str, query: Query, *, too_old: str
-) -> P:
-    """Return a plan. ``too_old`` describes the releases that lack its ``path``."""
-    try:
-        plan = fetch_period(node, kind, path, query)
-    except ErrorResponse as error:
-        if error.refusal.code != Code.NO_ROUTE:
-            raise
-        raise NodeError(f"{node.label} is {too_old}: upgrade it, or paste the repairs of the audit") from None
+def fetch_plan[P: (RepairPlanJson, ConfirmPlanJson)](node: NodeClient, kind: type[P], path: str, query: Query) -> P:
+    """Return a plan, or raise ``NodeError``."""
+    plan = fetch_period(node, kind, path, query)
     if not plan.keys() >= {*PlanJson.__required_keys__, "queues"}:
         raise NodeError(f"{node.label} has sent no plan: is this the API of a cronstable 2?")
     return plan

@@ -73,7 +73,7 @@ def _name_scope(selection: Selection, plan: RepairPlanJson) -> str:
 
 
 def _fetch_plan(node: NodeClient, selection: Selection) -> RepairPlanJson:
-    return fetch_plan(node, RepairPlanJson, PATH, selection.to_query(), too_old="older than 2.7")
+    return fetch_plan(node, RepairPlanJson, PATH, selection.to_query())
 
 
 def _count_others(node: NodeClient, selected: RepairPlanJson) -> int:

@@ -9,12 +9,12 @@ import anyio.lowlevel
 from msgspec import Struct
 
 from cronstable.api import HealthJudge, HostSnapshot, Job, Seconds, make_judge
-from cronstable_builtin.answers.job_state import add_states
 from cronstable_builtin.answers.jobs import JobHeadJson, JobJson, JobTailJson
 from cronstable_builtin.web.documents.admission import add_retries, describe_admission, find_retries, find_waiting
 from cronstable_builtin.web.documents.cluster_runs import add_job_runs, get_coverage, get_job_runs, list_members
 from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.documents.health import describe_health
+from cronstable_builtin.web.documents.job_state import add_states
 from cronstable_builtin.web.documents.jobs import describe_job_parts
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.limits.details import hide_details

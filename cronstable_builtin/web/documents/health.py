@@ -13,12 +13,12 @@ from cronstable.api import (
     Trigger,
     make_judge,
 )
-from cronstable_builtin.answers.job_state import is_all_in_doubt
 from cronstable_builtin.answers.jobs import JobExtrasJson
 from cronstable_builtin.answers.summary import NodeCountsJson, SummaryExtrasJson, SummaryJson
 from cronstable_builtin.web.documents.account.undone import describe_undone
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
 from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.job_state import is_all_in_doubt
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.documents.runs import describe_run
 

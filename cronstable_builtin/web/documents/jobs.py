@@ -138,7 +138,7 @@ def describe_history(records: Sequence[RunRecord]) -> list[PastOutcomeJson]:
 def join_names(caller: str, alias: str) -> str:
     """Return the ``by`` of a pause, such as ``ops (as ann)``.
 
-    The history and older nodes have only this one field for the token's label and the name that the caller gave.
+    The stored history has only this one field for the token's label and the name that the caller gave.
     A label that contains the separator gets a further space there.
     """
     escaped = re.sub(r" \((?= *as )", " ( ", caller)

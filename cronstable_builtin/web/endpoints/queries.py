@@ -8,7 +8,6 @@ from aiohttp import web
 from cronstable.api import make_judge
 from cronstable_builtin.answers.cluster import ClusterJson, FleetJson, HandoverJson, MembersJson
 from cronstable_builtin.answers.common import ErrorJson
-from cronstable_builtin.answers.job_state import add_states
 from cronstable_builtin.answers.jobs import JobJson, JobsJson, StatusJson
 from cronstable_builtin.answers.node import (
     DocumentsJson,
@@ -37,6 +36,7 @@ from cronstable_builtin.web.documents.health import (
     list_problems,
     summarize_health,
 )
+from cronstable_builtin.web.documents.job_state import add_states
 from cronstable_builtin.web.documents.jobs import describe_job
 from cronstable_builtin.web.documents.node_load import NodeLoad
 from cronstable_builtin.web.documents.pauses import list_paused_ancestors

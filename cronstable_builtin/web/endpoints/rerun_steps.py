@@ -11,7 +11,8 @@ from aiohttp import web
 from cronstable.api import RerunJobs
 from cronstable_builtin.answers.actions import RerunProgressJson, RerunsJson
 from cronstable_builtin.answers.requests import RerunOccurrenceJson, RerunStepJson
-from cronstable_builtin.answers.rerun_steps import judge_progress, judge_start, list_refused, read_cursor
+from cronstable_builtin.answers.rerun_steps import read_cursor
+from cronstable_builtin.web.documents.rerun_steps import judge_progress, judge_start, list_refused
 from cronstable_builtin.web.endpoints.actions import rerun_batch, rerun_one
 from cronstable_builtin.web.endpoints.start_request import parse_occurrence, parse_rerun_step
 from cronstable_builtin.web.server.context import ApiContext
@@ -22,7 +23,7 @@ DRY_RUNS_AT_ONCE: Final = 20
 
 
 class RerunStepEndpoint:
-    """Runs the commands whose results ``answers/rerun_steps.py`` judges."""
+    """Runs the commands whose results ``documents/rerun_steps.py`` judges."""
 
     def __init__(self, context: ApiContext) -> None:
         self._context = context

@@ -254,7 +254,7 @@ export class JobActions {
     if (!this.#isRefused()) await this.#changePause(names, "unmute", {}, ["Unmuting", "Unmuted"]);
   }
 
-  /** Return the answers of a dry run. A node before 2.8 refuses it, and the real request shows any other error. */
+  /** Return the answers of a dry run. The real request shows any error. */
   #planPause(names, verb, body) {
     const send = (jobs) => this.#api.post(verb, { ...body, jobs, dryRun: true }).catch(() => ({}));
     return Promise.all(splitNames(names).map(send));

@@ -1,6 +1,5 @@
 // The client for this node's HTTP API: authenticated requests, ETag caching and event streams.
 
-import { readRefusal } from "./older_texts.js";
 
 const REQUEST_TIMEOUT_MS = 10_000;
 const COMMAND_TIMEOUT_MS = 35_000; // a command may wait for other nodes
@@ -165,7 +164,6 @@ async function findFailure(response) {
   if (ok || status === 304) return null;
   const problem = (await response.json().catch(() => null)) ?? {};
   const reason = typeof problem.error === "string" ? problem.error : null;
-  if (reason && !problem.code) Object.assign(problem, readRefusal(reason));
   // Behind a proxy with a password, the node asks for a token with 403. A proxy's own 401 does not have this code.
   if (problem.code === "token-needed") return new ApiError(401, reason);
   if (status === 401 || (status === 403 && !reason)) return new ApiError(403, PROXY_REFUSAL);

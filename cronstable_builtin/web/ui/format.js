@@ -1,7 +1,6 @@
 // Formats times, durations and sizes. One time zone setting applies to the whole page.
 
 import { h, renderDim } from "./dom.js";
-import { readSkipCause } from "./older_texts.js";
 
 const zones = { utc: true };
 const skew = { ms: 0 }; // the node's clock minus the browser's
@@ -180,6 +179,13 @@ const DOUBTFUL_SKIPS = new Set(
   `fate-unknown claimed-not-started not-leader not-owner no-quorum conflict converging deadline-passed stale-view
   due-before-term manager-absent gate-error fenced claim-taken started-unclaimed`.split(/\s+/),
 );
+
+const BLOCKED_WORDS = / (failed|has no result|was (cancelled|interrupted|skipped)|is disabled)(,|;| and |$)/;
+
+/** Return the `skip_cause` that a skip's words stand for, or null. Stored skips up to 2.9 have only the words. */
+function readSkipCause(detail) {
+  return BLOCKED_WORDS.test(detail) ? "parent-not-ok" : null;
+}
 
 /** Return the word for a history row, by the rules of cronstable/model/state_words.py. An active run has no outcome. */
 export function getRunState({ outcome, missed, skip_reason: reason, skip_detail: detail, skip_cause: cause }) {

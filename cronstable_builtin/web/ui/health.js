@@ -2,20 +2,19 @@
 
 import { formatDuration, formatSpan, formatTime, getRunState, now } from "./format.js";
 
-const JOB_STATES = { failing: "failed", undone: "to repair", "not done": "to repair", unknown: "interrupted" };
+const JOB_STATES = { "not done": "to repair", unknown: "interrupted" };
 const LIMITS = {
   maxRuntime: "over its limit of",
   maxTimeSinceSuccess: "no success within",
   lateAfter: "not started within",
 };
 
-/** Return the node's word for a job. Behind a load balancer, a node before 2.8 may answer with only `health`. */
-export function readState({ state, health, incident, last_run: last }) {
-  const value = state ?? health ?? "not known here";
+/** Return the node's word for a job. */
+export function readState({ state, incident, last_run: last }) {
   const row = incident ?? last;
   // JSON has only these two states for a skip, and its row says more.
-  if (["skipped", "missed"].includes(value) && row?.skip_reason) return getRunState(row);
-  return JOB_STATES[value] ?? value;
+  if (["skipped", "missed"].includes(state) && row?.skip_reason) return getRunState(row);
+  return JOB_STATES[state] ?? state;
 }
 
 /** Return the row to show as a job's last run. A skip does not hide the failure before it. */

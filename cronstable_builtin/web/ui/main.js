@@ -13,7 +13,6 @@ import { capitalize, formatAge, formatClock, getLocalZone, isUtc, now, renderTim
 import { IncidentReader } from "./incidents/reader.js";
 import { IncidentsView } from "./incidents/view.js";
 import { Model } from "./model.js";
-import { readFaults } from "./older_texts.js";
 import { PlanningView } from "./planning.js";
 import { askToken, renderObstacle, showProxyUser } from "./sign-in.js";
 import { JobsView } from "./table.js";
@@ -182,9 +181,8 @@ function renderDenial({ version, contact: { reason, since } }) {
 }
 
 function renderReloadError(reload) {
-  const faults = reload.faults ?? readFaults(reload.error);
-  if (faults) {
-    const errors = renderMessage(faults);
+  if (reload.faults) {
+    const errors = renderMessage(reload.faults);
     return [h("b", {}, "Only a part of the configuration can be used."), " The other jobs run.", h("pre", {}, errors)];
   }
   return [

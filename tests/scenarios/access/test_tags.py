@@ -1,12 +1,8 @@
 """Tags select jobs in commands and requests, and stay text wherever they are shown."""
 
-from unittest.mock import patch
-
-import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from cronstable.api import StartRun
-from cronstable_builtin.web.endpoints import periods
 from tests.daemons import virtual
 from tests.scenarios.access.sites import CONTROL, StoreSite, job
 from tests.terminal import type_in
@@ -48,17 +44,6 @@ async def test_each_command_selects_by_tag():
         assert "charge" not in (await type_in(node, f"{CONFIRM} --tag web --dry-run")).text
         assert (await type_in(node, "dismiss --tag web --reason no")).code == 2
         assert (await type_in(node, "rerun --tag web --force")).code == 2
-
-
-@pytest.mark.parametrize("command", ["rerun --to-repair", CONFIRM])
-@virtual
-async def test_the_plan_of_a_node_that_ignores_tags_is_not_carried_out(command):
-    async with StoreSite(*JOBS, tokens=TOKENS).running() as site:
-        node = await fail_all(site)
-        before = len(site.starts)
-        with patch.multiple(periods, resolve_tags=lambda *_: [], echo_tags=lambda _: {}):
-            code, text = await type_in(node, f"{command} --tag web")
-        assert (code, "needs version 2.8" in text, len(site.starts)) == (1, True, before)
 
 
 @virtual

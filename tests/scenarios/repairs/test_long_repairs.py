@@ -8,7 +8,7 @@ import pytest
 from cronstable.model.account.row_index import RowIndex
 from cronstable_builtin.audit import histories, undone
 from tests.daemons import virtual
-from tests.scenarios.audit.cluster import Member, deploy, job, running, with_stores
+from tests.scenarios.audit.cluster import deploy, job, running, with_stores
 from tests.terminal import type_in
 
 
@@ -71,16 +71,8 @@ async def test_a_plan_costs_the_same_however_many_times_follow(setup, monkeypatc
         assert bool(sent) == (setup == "peers")
 
 
-@pytest.mark.parametrize("knows_until", [True, False])
 @virtual
-async def test_a_repair_that_only_the_store_of_a_peer_has_is_not_repeated(knows_until, monkeypatch):
-    ask = Member.ask
-
-    async def ask_older_node(self, name, request):
-        return await ask(self, name, request.replace(b'"until"', b'"unknown"'))
-
-    if not knows_until:
-        monkeypatch.setattr(Member, "ask", ask_older_node)
+async def test_a_repair_that_only_the_store_of_a_peer_has_is_not_repeated():
     async with running("peers", job("charge", "0-29 0,1 8 * * * *"), failures={("charge", 0)}) as (fleet, node):
         await fleet.wait_until(40)
         command = "rerun charge --wait --scheduled-at 2027-01-15T08:00:{:02}Z"

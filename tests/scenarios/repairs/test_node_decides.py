@@ -1,11 +1,9 @@
-"""The node makes the decisions of its clients. For a node before 2.8, a command comes to the same ones."""
+"""The node makes the decisions of its clients."""
 
 import json
 
 import pytest
 
-from cronstable_builtin.remote.repair.backfill_account import Account
-from cronstable_builtin.remote.repair.step_client import StepClient
 from tests import terminal
 from tests.daemons import DUE, virtual
 from tests.scenarios.audit.cluster import job, running
@@ -14,26 +12,6 @@ from tests.terminal import type_in
 THRICE = "0-2 8 * * *"
 
 
-@pytest.fixture(params=["new", "old"])
-def _release(request, monkeypatch):
-    """Take from the answers what 2.8 has added, or else take from the commands what they do for an old node."""
-    ask = terminal._request
-
-    async def ask_old(node, method, path, body, key):
-        if path == "/rerun/step":
-            return 404, b'{"error": "there is no /rerun/step"}'
-        status, answer = await ask(node, method, path.replace("&parents=true", ""), body, key)
-        return status, answer.replace(b'"state":', b'"other":')
-
-    if request.param == "old":
-        monkeypatch.setattr(terminal, "_request", ask_old)
-    else:
-        monkeypatch.delattr(Account, "check_as_parent")
-        monkeypatch.delattr(StepClient, "_post_to_old_node")
-        monkeypatch.delattr("cronstable_builtin.remote.list_status.add_states")
-
-
-@pytest.mark.usefixtures("_release")
 @virtual
 async def test_a_chain_is_shown_and_repaired_in_order():
     jobs = job("charge", THRICE, onMissed="run-all"), job("mail", after="charge")
@@ -48,7 +26,6 @@ async def test_a_chain_is_shown_and_repaired_in_order():
         assert reruns == [("charge", 0), ("mail", 0), ("charge", 60), ("mail", 60)]
 
 
-@pytest.mark.usefixtures("_release")
 @pytest.mark.parametrize(("when", "minutes", "left"), [("success", "02", 3), ("failure", "1", 1), ("always", "012", 3)])
 @virtual
 async def test_a_backfill_goes_by_the_parents_newest_time(when, minutes, left):

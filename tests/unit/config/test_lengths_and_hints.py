@@ -36,19 +36,11 @@ def test_a_length_gives_the_job_set_id_of_its_seconds(load_files, line, text, se
     assert ids[0] != ids[2] or line.startswith("startingDeadline")  # That key is not part of the ID.
 
 
-@pytest.mark.parametrize(
-    ("text", "seconds"), [("90", 90), ("1.5h", 5400), ("2 d", 172_800), ("1W", 604_800), ("5min", 300)]
-)
-def test_pause_keeps_its_older_spellings(capsys, text, seconds):
-    assert (_parse_for(text), capsys.readouterr().err) == (seconds, "")
+def test_an_option_takes_a_bare_number_for_seconds():
+    assert (_parse_for("90"), Length(0).convert("90", None, None)) == (90, 90)
 
 
-def test_pause_warns_that_a_capital_m_is_not_a_month(capsys):
-    assert _parse_for("1M") == 60
-    assert "means minutes" in capsys.readouterr().err
-
-
-@pytest.mark.parametrize("text", ["h", "-1h", "1y", "30m1h", "inf", "nan", "1 month", "\uff11h x"])
+@pytest.mark.parametrize("text", ["h", "-1h", "1y", "30m1h", "inf", "nan", "1 month", "1M", "5min", "\uff11h x"])
 def test_what_is_no_length_is_refused_everywhere(load_files, text):
     with pytest.raises(click.UsageError, match="is not a length"):
         _parse_for(text)

@@ -1,7 +1,7 @@
 """Adds to the single occurrences of GET /audit what the job's parents mean for a backfill of each."""
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import Final
 
@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from cronstable.api import HostSnapshot, JobHistory, Standing
 from cronstable_builtin.answers.audit import AuditJobJson, AuditOccurrenceJson, ParentCheckJson
-from cronstable_builtin.answers.parent_checks import HIDDEN, UNMET, judge_parent, list_conditions
+from cronstable_builtin.answers.parent_checks import HIDDEN, UNMET, judge_parent
 from cronstable_builtin.web.documents.account.occurrences import explain_others
 from cronstable_builtin.web.documents.encoding import format_time
 
@@ -77,6 +77,16 @@ class ParentChecker:
                 count_until_child = bisect_right(results, check.child_time, key=lambda each: each.at)
                 if count_until_child:
                     check.consider(results[count_until_child - 1])
+
+
+def list_conditions(parents: Iterable[str], after: object) -> dict[str, str]:
+    """Return the parents whose result matters, each with the ``when`` of its item in the job's key ``after``."""
+    whens = dict.fromkeys(parents, "success")
+    items = after if isinstance(after, list) else [after]
+    for item in items:
+        if isinstance(item, dict) and item.get("job") in whens:
+            whens[item["job"]] = item.get("when", "success")
+    return {name: when for name, when in whens.items() if when != "always"}
 
 
 def _iter_results(history: JobHistory, child_times: Sequence[int]) -> Iterator[_Result]:

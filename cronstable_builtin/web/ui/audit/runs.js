@@ -153,7 +153,7 @@ export class RunsView {
     if (!query) return;
     if (before) query.set("before", before.next);
     const signal = AbortSignal.any([request.signal, AbortSignal.timeout(TIMEOUT_MS)]);
-    const page = await this.#fetchPage(query, signal).catch((error) => ({ error }));
+    const page = await this.#api.get(`runs?${query}`, signal).catch((error) => ({ error }));
     if (this.#request !== request) return;
     const endedAt = performance.now();
     this.#refresh.at = endedAt + Math.max(MIN_REFRESH_MS, (endedAt - startedAt) * REST_FACTOR);
@@ -164,13 +164,6 @@ export class RunsView {
     this.#draw();
     // The button has moved away or is gone.
     if (before && !page.error) this.table.querySelectorAll("td .name")[listRows(before).length]?.focus();
-  }
-
-  /** Behind a load balancer, a node before 2.8 may answer, and ignore the tag. */
-  async #fetchPage(query, signal) {
-    const page = await this.#api.get(`runs?${query}`, signal);
-    if (query.has("tag") && !page.tags) throw new Error("the node that has answered knows no tags");
-    return page;
   }
 
   #draw() {

@@ -145,8 +145,7 @@ export class Confirming {
 }
 
 /** Return true if a failed request has started nothing, and may succeed later. */
-function maySendAgain(request, { status, message }) {
-  if (message === "there is no /rerun/step") return true; // a load balancer has chosen a node before 2.8
+function maySendAgain(request, { status }) {
   const isPoll = Boolean(request.cursor?.started);
   return isPoll && (!status || status >= 500);
 }

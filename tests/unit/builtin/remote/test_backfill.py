@@ -8,6 +8,7 @@ from click.testing import CliRunner
 from cronstable.cli import terminal
 from cronstable.cron.expression import Schedule
 from cronstable.model.runs import RunKey, Trigger
+from cronstable_builtin.answers.refusals import Code, advise_force
 from cronstable_builtin.remote import node_options, time_of_day
 from cronstable_builtin.remote.client import ErrorResponse
 from cronstable_builtin.remote.repair import backfill
@@ -102,7 +103,8 @@ def test_it_waits_for_a_full_pool_without_end(node):
 
     def post_if_room(*arguments):
         if node.time < full_until:
-            raise ErrorResponse("refused", 409, {"error": "pool db is full: b; force it", "admission": "wait"})
+            refusal = advise_force(Code.MUST_WAIT, "pool db is full: b", "force it")
+            raise ErrorResponse("refused", 409, {"error": refusal.text, "admission": "wait", **refusal.to_fields()})
         return post(*arguments)
 
     node.post = post_if_room

@@ -6,8 +6,10 @@ import pytest
 from msgspec.structs import asdict
 
 from cronstable.model.policies import read_retry_policy
+from cronstable_builtin.answers.parent_checks import judge_parent
 from cronstable_builtin.remote.repair.backfill_plan import PastRuns, Planner
 from cronstable_builtin.remote.repair.backfill_rules import RunTracker
+from cronstable_builtin.web.documents.account.parents import list_conditions
 from cronstable_builtin.web.documents.encoding import format_time
 
 AT = 6000
@@ -40,10 +42,14 @@ class Node:
 
 def sort_child(child, parent=DONE, when="success", added_at=1, joined_at=1, *, force=False, is_named=False):
     """Return the names of the lists into which the child's time goes."""
+    conditions = list_conditions(["parent"], [{"job": "parent", "when": when}])
+    verdict = judge_parent(when, parent["standing"], parent["cause"])
+    checks = [{"job": name, "when": when, "scheduled_at": format_time(AT), "verdict": verdict} for name in conditions]
+    child = child | {"parents": checks}
     planner = Planner(Node({"parent": parent, "child": child}, joined_at), 2 * AT, force=force)
     ((_, times),) = planner.list_descendants("parent", planner.open_account("parent").fetch(AT, AT, 1), added_at)
-    keys, tracker = {"after": [{"job": "parent", "when": when}]}, RunTracker((), (), read_retry_policy({}))
-    left = planner.find_left(PastRuns("child", JOBS[1], keys, (), None, tracker), times, is_named=is_named)
+    tracker = RunTracker((), (), read_retry_policy({}))
+    left = planner.find_left(PastRuns("child", JOBS[1], {}, (), None, tracker), times, is_named=is_named)
     return " ".join(name for name, value in asdict(left).items() if value)
 
 

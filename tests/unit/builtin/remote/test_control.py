@@ -38,10 +38,7 @@ def test_an_unconfirmed_pause_says_so(capsys, strict, code):
 
 
 def test_a_pause_names_the_children_that_it_stops(capsys):
-    node = ScriptedNode(
-        {"paused": None},
-        [{"name": "a"}, {"name": "b", "parents": ["a"]}, {"name": "c"}, {"name": "d", "parents": ["b", "c"]}],
-    )
+    node = ScriptedNode({"paused": None, "blocks": ["b", "d"]})
     call(control.pause_command, node, jobs=("a",), is_all=False, length=None, until=None, note=None, strict=False)
     assert capsys.readouterr().err.endswith("come after it: b, d\n")
 

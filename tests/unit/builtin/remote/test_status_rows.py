@@ -5,10 +5,10 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from cronstable_builtin.answers.job_state import add_states
 from cronstable_builtin.remote.history.runs import _is_wanted, _summarise, format_run
 from cronstable_builtin.remote.list_status import _build_status_table, _format_status
 from cronstable_builtin.remote.status_summary import _join_store_errors, format_summary
+from cronstable_builtin.web.documents.job_state import add_states
 
 SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
 

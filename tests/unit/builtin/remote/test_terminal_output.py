@@ -23,7 +23,7 @@ COUNTS = {"due": 1204, "done": 1204, "left_out": 0, "not_done": 0, "open": 0, "u
 
 def make_entry(name, **keys):
     timing = {"schedule": "30 2 * * *", "schedule_words": "at 02:30 every day", "timezone": "Europe/Berlin"}
-    state = {"scheduled_in": 70_000, "last_run": RUN, "runs_source": "store", "health": "ok"}
+    state = {"scheduled_in": 70_000, "last_run": RUN, "runs_source": "store", "health": "ok", "state": "ok"}
     return {"name": name, "command": f"/usr/local/bin/{name} --all --config /etc/shop.conf", **timing, **state, **keys}
 
 
