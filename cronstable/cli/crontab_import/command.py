@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from cronstable.cli.crontab_import.converter import Converter
 from cronstable.cli.crontab_import.drafts import Draft, has_room, select_valid
 from cronstable.cli.crontab_import.folder import import_into
-from cronstable.cli.crontab_import.handover import format_handover
 from cronstable.cli.crontab_import.jobs import Conversion, ImportedJob, list_changes
 from cronstable.cli.crontab_import.machine import Crontab, Machine, find_owner
 from cronstable.cli.crontab_import.marks import MARK
@@ -25,6 +24,9 @@ from cronstable.model.printable import escape_line, format_names
 from cronstable.system.text_files import MAX_CONFIG_BYTES, read_stream, split_lines
 
 _NAMES_SHOWN: Final = 10
+_HOW_TO_SWITCH: Final = (
+    f"to switch from cron, do not install this YAML; run `cronstable import crontab --all --into {DEFAULT_CONFIG}`"
+)
 _NOT_CARRIED_OVER: Final = (
     "not carried over: PAM's session settings; a job gets the limits and the umask of the daemon, "
     "and goes on if its account expires later"
@@ -58,8 +60,8 @@ def crontab_command(
     cronstable import crontab --system /etc/cron.d/shop > shop.yaml
 
     Each job keeps its user, its directory, its variables and its mail. No crontab is changed: after --into,
-    `cronstable switch from-cron` takes the lines out of cron. Without --into, the YAML is printed, and that of --all
-    ends with shell commands for the switch.
+    `cronstable switch from-cron` takes the lines out of cron. Without --into, the YAML is only printed, and
+    `switch` does not take it.
 
     Standard error names each line that stays with cron. One that cannot be converted makes the exit code 1.
     """
@@ -87,6 +89,8 @@ def crontab_command(
         _warn(warning)
     if is_all:
         reporter.summarise(len(jobs) + known_lines)
+    if is_all and folder is None and jobs:
+        say(f"cronstable: {_HOW_TO_SWITCH}")  # The YAML says so too, but is often redirected unread.
     return 1 if reporter.has_error else 0
 
 
@@ -137,7 +141,7 @@ def _print_jobs(crontabs: Iterable[Crontab], machine: Machine, reporter: Reporte
     conversions = [draft.conversion for draft in select_valid(drafts, None, reporter).values()]
     text = format_common_file(conversions, has_sendmail=machine.has_sendmail)
     if conversions and conversions[0].crontab.is_live:
-        text += "".join(format_handover(conversions, machine.root))
+        text += f"\n# Note: {_HOW_TO_SWITCH}.\n"
     content = text.encode()  # YAML is UTF-8 in any locale.
     if len(content) > MAX_CONFIG_BYTES:
         raise click.ClickException(f"the daemon reads no file of more than {MAX_CONFIG_BYTES >> 20} MiB; use --into")

@@ -23,11 +23,6 @@ def encode_lines(lines: Sequence[str]) -> bytes:
     return "\n".join(lines).encode("utf-8", "surrogateescape")
 
 
-def hash_crontab(lines: Sequence[str]) -> str:
-    """Return the SHA-256 of a crontab without its marks. Leaving cron a second time thus does nothing."""
-    return hashlib.sha256(encode_lines([line.removeprefix(MARK) for line in lines])).hexdigest()
-
-
 def hash_content(lines: Sequence[str]) -> str:
     """Return a checksum of a crontab's jobs and variables, whether or not they are marked.
 

@@ -25,7 +25,8 @@ from cronstable.system.text_files import MAX_CONFIG_BYTES
 
 _NAMED_JOBS: Final = 20
 _FOR_PRINTED_FILE: Final = (
-    "if you have imported without --into, as with 2.9, use that file instead: sed -n 's/^# leave: //p' FILE | sh -e"
+    "if you have imported without --into, delete that file first, unless it has lines that begin with `# leave:`; "
+    "those do the switch: sed -n 's/^# leave: //p' FILE | sh -e"
 )
 _CONFIG_OPTION: Final = click.option(
     "-c", "--config", "path", default=DEFAULT_CONFIG, metavar="PATH", help="The service's configuration."

@@ -1,7 +1,5 @@
 """The printed form of ``cronstable import crontab --all`` on the files of Debian, Red Hat and Alpine."""
 
-import re
-import subprocess
 from types import SimpleNamespace
 
 import pytest
@@ -16,11 +14,6 @@ RUN_PARTS = "25 6 * * * root test -x /usr/sbin/anacron || { cd / && run-parts --
 @pytest.fixture
 def import_all(server):
     return server.print_all
-
-
-def run_commands(output, prefix):
-    script = "\n".join(re.findall(f"(?m)^# {prefix}: (.*)", output))
-    return subprocess.run(["sh", "-ec", script], capture_output=True, check=False).returncode
 
 
 @as_root
@@ -45,7 +38,7 @@ def test_debian(import_all):
     for name in ("packaged: ", "old.dpkg-old: ", "stranger:2: ", "who-left: ", "CRON_TZ", "run-parts", "User=root"):
         assert name in found.err
     assert "already has a job own;" in found.err
-    assert found.err.endswith("to move at the switch: 2 lines; to stay with cron: 6 lines\n")
+    assert "to move at the switch: 2 lines; to stay with cron: 6 lines\n" in found.err
     assert "smtpHost" not in found.out
     assert "mailto: &mailto\n        to: root\n" in found.out
 
@@ -91,45 +84,26 @@ def test_alpine(import_all, tmp_path):
 
 
 @as_root
-def test_only_the_imported_lines_leave_cron_and_all_come_back(import_all, tmp_path):
-    system = RUN_PARTS + '# cronstable: name=a\n@daily root /srv/a\n@daily root date +"%F"\n@daily root /srv/b\n'
-    files = {"etc/crontab": system, "srv/it's linked": "# cronstable: name=a\n@daily root /srv/c\n"}
-    (tmp_path / "etc/cron.d").mkdir(parents=True)
-    (tmp_path / "etc/cron.d/link").symlink_to("../../srv/it's linked")
-    first = import_all(DEBIAN | files)
-    assert list(first.jobs) == ["a", "b", "a-2"]
+def test_the_last_line_names_the_way_to_switch(import_all):
+    found = import_all({**DEBIAN, "etc/crontab": "@daily root /a\n"})
+    for text in (found.out, found.err):
+        assert "`cronstable import crontab --all --into /etc/cronstable.d`" in text.splitlines()[-1]
+    assert "# leave:" not in found.out
 
-    assert [run_commands(first.out, "leave") for _ in range(2)] == [0, 0]
-    active = [line for line in (tmp_path / "etc/crontab").read_text().splitlines(True) if line[0] != "#"]
-    assert active == [RUN_PARTS, '@daily root date +"%F"\n']
+
+@as_root
+def test_equal_names_in_two_crontabs_are_told_apart(import_all):
+    named = "# cronstable: name=a\n@daily root /srv/a\n"
+    assert list(import_all({**DEBIAN, "etc/crontab": named, "etc/cron.d/shop": named}).jobs) == ["a", "a-2"]
+
+
+@as_root
+def test_lines_that_have_left_cron_are_not_printed(import_all, server):
+    server.import_into({**DEBIAN, "etc/crontab": "@daily root /a\n"})
+    assert server.leave_cron().code == 0
     again = import_all({})
-    assert (again.jobs, "an earlier import" in again.err) == ({}, True)
-    assert (tmp_path / "etc/cron.d/link").is_symlink()
-
-    assert run_commands(first.out, "return") == 0
-    assert {name: (tmp_path / name).read_text() for name in files} == files
-
-    (tmp_path / "etc/cron.d/link").write_text("@daily root /srv/new\n@daily root /srv/newer\n")
-    assert run_commands(first.out, "leave") != 0
-    assert (tmp_path / "etc/crontab").read_text() == system
-
-
-@as_root
-def test_the_printed_way_back_adds_no_line_that_a_tool_has_written_back(import_all, tmp_path):
-    out = import_all({**DEBIAN, "etc/crontab": "@daily root /a\n@daily root /b\n@daily root /b\n"}).out
-    assert run_commands(out, "leave") == 0
-    with (tmp_path / "etc/crontab").open("a") as file:
-        file.write("@daily\troot /a\n@daily root /b\n")
-    assert run_commands(out, "return") == 0
-    assert (tmp_path / "etc/crontab").read_text() == "@daily root /b\n@daily\troot /a\n@daily root /b\n"
-
-
-@as_root
-def test_the_printed_switch_changes_nothing_if_one_file_cannot_be_replaced(import_all, tmp_path, server):
-    out = import_all({**DEBIAN, "etc/crontab": "@daily root /a\n", "etc/cron.d/locked": "@daily root /b\n"}).out
-    server.write({"bin/sed": '#!/bin/sh\ncase "$*" in -i*/locked) exit 4; esac\nexec /bin/sed "$@"\n'})
-    assert run_commands(out, "leave") == 1
-    assert (tmp_path / "etc/crontab").read_text() == "@daily root /a\n"
+    assert again.jobs == {}
+    assert "an earlier import" in again.err
 
 
 @as_root

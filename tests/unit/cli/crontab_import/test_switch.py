@@ -1,7 +1,6 @@
 """``cronstable switch`` moves all lines or none, and finds those that are back."""
 
 import os
-import re
 import subprocess
 
 import pytest
@@ -74,12 +73,16 @@ def test_a_folder_without_imported_jobs_is_refused(server):
     assert server.leave_cron().code == 1
 
 
-def test_the_refusal_of_a_printed_file_has_the_command_that_takes_its_lines_out(server):
+def test_the_refusal_of_a_printed_file_names_the_steps_that_work(server):
     server.write({"etc/cronstable.d/from-cron.yaml": server.print_all(DEBIAN | {ROOT: FILES[ROOT]}).out})
     refusal = server.leave_cron()
     assert (refusal.code, server.read(ROOT)) == (1, "@daily /backup\n")
-    command = re.search("sed .*", refusal.err)[0].replace("FILE", "from-cron.yaml")
-    subprocess.run(command, shell=True, cwd=server.folder, check=True)
+    assert "--all --into" in refusal.err
+    assert "delete that file first" in refusal.err
+
+    (server.folder / "from-cron.yaml").unlink()
+    server.import_into({})
+    assert server.leave_cron().code == 0
     assert server.read(ROOT) == f"{MARK}@daily /backup\n"
 
 
