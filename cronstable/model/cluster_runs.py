@@ -7,6 +7,7 @@ from typing import Final, Literal
 from cronstable.model.admission import PoolUse, WaitingAttempt
 from cronstable.model.decision import OVERLAP_SKIPS, STUCK
 from cronstable.model.job_state import JobState, judge_job
+from cronstable.model.printable import format_span
 from cronstable.model.results import LastRun
 from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord, Trigger, had_nothing_to_do, merge_rows
@@ -86,8 +87,8 @@ class JobRuns:
             later = [at for at in times if at > run.started_at]
             lasts = max(later, default=0.0) - run.started_at
             if len(later) >= enough and lasts >= max(MIN_STUCK_SECONDS, STUCK_FACTOR * (usual or 0.0)):
-                compared = "" if usual is None else f", while a run usually takes {_format_span(usual)}"
-                detail = f"a run has lasted over {_format_span(lasts)}{compared}, and {sign}"
+                compared = "" if usual is None else f", while a run usually takes {format_span(max(1, usual))}"
+                detail = f"a run has lasted over {format_span(lasts)}{compared}, and {sign}"
                 return _make_stuck_row(node, run, max(later), detail)
         return None
 
@@ -115,14 +116,6 @@ def describe_unended(run: LiveRun) -> str:
 
 def _make_stuck_row(node: str, run: LiveRun, at: float, detail: str) -> RunRecord:
     return make_skipped_row(run.key, at=at, reason=STUCK, detail=detail, node=node, started_at=run.started_at)
-
-
-def _format_span(seconds: float) -> str:
-    if seconds >= 7200:
-        return f"{int(seconds // 3600)} h"
-    if seconds >= 120:
-        return f"{int(seconds // 60)} min"
-    return f"{max(1, int(seconds))} s"
 
 
 @dataclass(frozen=True, slots=True)
