@@ -11,7 +11,7 @@ from urllib.parse import quote, quote_plus
 from jinja2.filters import do_forceescape
 
 from cronstable.api import HttpByteStream, HttpStream
-from cronstable_builtin.http.charsets import find_charset
+from cronstable_builtin.http.charsets import is_known, parse_charset
 
 LONGEST_LINE: Final = 1 << 20
 """The most characters in a line of the output. It limits the memory of each open request."""
@@ -23,46 +23,27 @@ _OVERLONG: Final = "[.... the start of a long line is left out ...] "
 _CUT_WORD: Final = re.compile(r"^[\w+/=.~%-]{0,4096}")
 _UNDECODABLE: Final = b"[.... the rest of the answer cannot be decompressed ...]\n"
 _MIN_SECRET_LENGTH: Final = 4
-_BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE)
 
 
 async def copy_answer(response: HttpStream, secrets: Iterable[str], write: Callable[[bytes], Awaitable[None]]) -> None:
     """Read the answer to its end and write it as UTF-8. Raise ``OSError`` if it breaks off."""
-    decoder = None
-    pending = b""  # The first bytes wait here until they show the codec.
-    content_type = response.headers.get("content-type", "")
+    charset = parse_charset(response.headers.get("content-type", ""))
+    decoder = _MaskingDecoder(charset if is_known(charset) else "utf-8", secrets)
     pieces = response.pieces if isinstance(response, HttpByteStream) else _restore_line_ends(response.lines)
     try:
         async for piece in pieces:
-            pending += piece
-            if decoder is None:
-                if len(pending) < 4 and not pending.endswith(b"\n"):  # A byte order mark may be incomplete.
-                    continue
-                decoder = _MaskingDecoder(_choose_codec(content_type, pending), secrets)
-            if text := decoder.add(pending):
+            if text := decoder.add(piece):
                 await write(text)
-            pending = b""
     except ValueError:
         await write(_UNDECODABLE)
         return
-    if decoder is None:
-        if not pending:
-            return
-        decoder = _MaskingDecoder(_choose_codec(content_type, pending), secrets)
-    if text := decoder.add(pending, final=True):
+    if text := decoder.add(b"", final=True):
         await write(text)
 
 
 async def _restore_line_ends(lines: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     async for line in lines:
         yield line + b"\n"
-
-
-def _choose_codec(content_type: str, head: bytes) -> str:
-    codec = find_charset(content_type, head) or "utf-8"
-    if codec in ("utf-16", "utf-32") and not head.startswith(_BYTE_ORDER_MARKS):
-        return f"{codec}-be" if head[0] == 0 else f"{codec}-le"
-    return codec
 
 
 class _MaskingDecoder:
@@ -81,9 +62,8 @@ class _MaskingDecoder:
         """Return the lines that ``piece`` completes."""
         try:
             decoded = self._decoder.decode(piece, final)
-        except UnicodeError:  # Some codecs reject invalid first bytes even with errors="replace".
-            self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
-            decoded = self._decoder.decode(piece, final)
+        except UnicodeError:  # UTF-16 and UTF-32 reject a text without a byte order mark, even with errors="replace".
+            decoded = "\N{REPLACEMENT CHARACTER}"
         *whole, rest = decoded.split("\n")
         is_first_cut = self._is_cut
         if whole:
@@ -116,6 +96,7 @@ def _list_forms(secret: str, codec: str) -> list[str]:
     return [
         secret,
         data.decode(codec, "replace"),
+        secret.encode("latin-1", "replace").decode(codec, "replace"),  # from a server that does not declare Latin-1
         in_json,
         in_json.replace("/", "\\/"),
         json.dumps(secret, ensure_ascii=False)[1:-1],

@@ -12,7 +12,7 @@ from jinja2.filters import do_mark_safe, do_urlencode
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from cronstable.api import InvalidSettings, Problem, Severity, StartRefused, StartRequest
-from cronstable_builtin.http.charsets import find_charset
+from cronstable_builtin.http.charsets import is_known, parse_charset
 from cronstable_builtin.http.variables import Body, Syntax, check_variables, parse_template
 
 VARIABLES: Final = (
@@ -37,6 +37,8 @@ _USE_UTF8: Final = "declare the charset utf-8"
 @lru_cache(maxsize=256)
 def check_body(body: Body, content_type: str, secrets: tuple[str, ...]) -> tuple[Problem, ...]:
     """Return the errors and warnings that show without a run, such as bad syntax and unknown names."""
+    if not is_known(parse_charset(content_type)):
+        return (Problem(("contentType",), "names an unknown charset", hint=_USE_UTF8),)
     environment = _create_environment("text", "utf-8")
     try:
         tree = parse_template(body, environment)
@@ -47,9 +49,6 @@ def check_body(body: Body, content_type: str, secrets: tuple[str, ...]) -> tuple
     except InvalidSettings as error:
         return tuple(error.problems)
     problems = list(dict.fromkeys(check_variables(body, _find_syntax(content_type), environment)))
-    if find_body_charset(body, content_type) is None:
-        message = "the declared charset is unknown, so the body is sent as UTF-8"
-        problems.append(Problem(("body",), message, Severity.ADVISORY, hint=_USE_UTF8))
     for name in sorted(meta.find_undeclared_variables(tree).difference(VARIABLES)):
         problems.append(Problem(("body",), f"unknown variable `{name}`", allowed=VARIABLES))
     for name in sorted(_find_inserted_secrets(tree).difference(secrets)):
@@ -74,7 +73,7 @@ def _check_fixed_text(body: Body, content_type: str) -> Iterator[Problem]:
     text = body.restore(body.source)
     syntax = _find_syntax(content_type)
     try:
-        _encode(text, syntax, find_body_charset(body, content_type) or "utf-8")
+        _encode(text, syntax, parse_charset(content_type))
     except UnicodeError:
         yield Problem(("body",), _NOT_ENCODABLE, Severity.ADVISORY, hint=f"every run fails until you {_USE_UTF8}")
     if syntax == "json" and text.strip():
@@ -87,7 +86,7 @@ def _check_fixed_text(body: Body, content_type: str) -> Iterator[Problem]:
 def render_body(body: Body, content_type: str, request: StartRequest, secrets: Mapping[str, str]) -> bytes:
     """Return the body, or raise ``StartRefused``. Values are escaped for JSON, forms and XML, and JSON is checked."""
     syntax = _find_syntax(content_type)
-    charset = find_body_charset(body, content_type) or "utf-8"
+    charset = parse_charset(content_type)
     try:
         text = _compile(body, syntax, charset).render(
             name=request.occurrence.job,
@@ -115,11 +114,6 @@ def render_body(body: Body, content_type: str, request: StartRequest, secrets: M
 
 def _encode(text: str, syntax: Syntax, charset: str) -> bytes:
     return text.encode(charset, "xmlcharrefreplace" if syntax == "xml" else "strict")
-
-
-def find_body_charset(body: Body, content_type: str) -> str | None:
-    """Return the charset that the media type or the body declares, or None if it is unknown."""
-    return find_charset(content_type, body.restore(body.source[:200]).encode("ascii", "replace"))
 
 
 def _find_syntax(content_type: str) -> Syntax:

@@ -1,29 +1,22 @@
-"""Finds the charset that a request or an answer declares."""
+"""Reads the charset that a request or an answer declares."""
 
-import codecs
-import re
-from typing import Final
-
-_PARAMETER: Final = re.compile(r""";\s*charset\s*=\s*["']?([\w.:+-]{1,40})""", re.ASCII | re.IGNORECASE)
-_XML_DECLARATION: Final = re.compile(rb"""<\?xml\s[^>]{0,100}?encoding\s*=\s*["'](?!utf-?(?:16|32))([\w.-]+)""", re.I)
-"""A declaration that can be read as ASCII is not in UTF-16 or UTF-32, whatever it says."""
-_NOT_CHARSETS: Final = frozenset({"idna", "punycode", "unicode-escape", "raw-unicode-escape", "utf-7"})
+from email.message import Message
 
 
-def find_charset(content_type: str, beginning: bytes) -> str | None:
-    """Return the codec that the media type or an XML declaration names, or None if it is unknown.
-
-    ``beginning`` is the beginning of the content. The default is UTF-8.
-    """
-    if parameter := _PARAMETER.search(content_type):
-        name = parameter[1]
-    elif declaration := _XML_DECLARATION.match(beginning[:200]):
-        name = declaration[1].decode()
-    else:
-        return "utf-8"
+def parse_charset(content_type: str) -> str:
+    """Return the charset that a media type names, or "" if its parameters are malformed. The default is UTF-8."""
+    message = Message()
+    message["Content-Type"] = content_type
     try:
-        "".encode(name)  # raises for a codec such as zlib
-    except LookupError, UnicodeError:
-        return None
-    name = codecs.lookup(name).name
-    return None if name in _NOT_CHARSETS else name
+        return message.get_content_charset("utf-8")
+    except ValueError:
+        return ""
+
+
+def is_known(charset: str) -> bool:
+    """Return True if Python has a codec for text of this name."""
+    try:
+        "a".encode(charset, "replace")
+    except LookupError, ValueError:
+        return False
+    return True

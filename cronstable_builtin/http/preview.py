@@ -10,7 +10,8 @@ from urllib.parse import urlsplit
 from msgspec import structs
 
 from cronstable.api import StartRefused, StartRequest, is_secret_variable
-from cronstable_builtin.http.body import find_body_charset, render_body
+from cronstable_builtin.http.body import render_body
+from cronstable_builtin.http.charsets import parse_charset
 from cronstable_builtin.http.settings import HttpSettings
 
 _MASK: Final = "[redacted]"
@@ -61,7 +62,7 @@ def _format_body(settings: HttpSettings, request: StartRequest) -> str:
         content = render_body(body, settings.content_type, request, dict.fromkeys(settings.secrets, _STAND_IN))
     except StartRefused:
         return "(the body cannot be rendered without its secrets)"
-    return _mask_named(content.decode(find_body_charset(body, settings.content_type) or "utf-8"))
+    return _mask_named(content.decode(parse_charset(settings.content_type)))
 
 
 def _mask_url(url: str, *, is_secret: bool) -> str:

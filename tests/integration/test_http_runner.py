@@ -350,9 +350,9 @@ ANSWERS = {
     "latin-1": (declare('"ISO-8859-1"', b"gr\xfc\xdf"), None, "grüß\n".encode()),
     "shift-jis": (declare("Shift_JIS", "表\n".encode("shift_jis")), None, "表\n".encode()),
     "utf-16": (declare("utf-16", "上\nb".encode("utf-16")), None, "上\nb\n".encode()),
-    "utf-16 without a mark": (declare("utf-16", "a\nü".encode("utf-16-be")), None, "a\nü\n".encode()),
-    "wrong mark": (declare("utf-32", b"\xfe\xffab"), None, "\ufffd\ufffdab\n".encode()),
-    "xml": (OK + b"\r\n<?xml encoding='latin1'?>\xfc", None, "<?xml encoding='latin1'?>ü\n".encode()),
+    "utf-16 without a mark": (declare("utf-16", b"a\0"), None, "\ufffd\n".encode()),
+    "malformed charset": (declare(f"a; b*{'9' * 5000}=c", b"a"), None, b"a\n"),
+    "bad bytes": (OK + b"\r\ngr\xfcn\xc3", None, "gr\ufffdn\ufffd\n".encode()),
     **{name: (declare(name, "ü".encode()), None, "ü\n".encode()) for name in ("binary", "zlib", "idna", "undefined")},
     "missing chunk": (CHUNKED + b"1\r\na\r\n", "the answer broke off; the request may have been executed", b""),
     "damaged chunk": (CHUNKED + b"zz\r\n", "; the request may have been executed", b""),
@@ -443,6 +443,13 @@ async def test_each_part_of_a_secret_is_masked(serve_bytes, run, output, path, k
     assert output == b"cleanup: bad [redacted].\n"
 
 
+@pytest.mark.parametrize("declared", ["latin1", "utf-8", "unknown"])
+async def test_a_secret_is_masked_in_an_answer_in_latin_1(serve_bytes, run, output, declared):
+    server = await serve_bytes(declare(declared, "bad sésame.".encode("latin-1")))
+    await run(f"http://{server.address}", secrets={"a": {"value": "sésame"}})
+    assert output == b"bad [redacted].\n"
+
+
 # -- ${VAR} in the body --
 
 
@@ -460,6 +467,12 @@ def load_job(tmp_path, plugins):
         return load(str(path), plugins=plugins, environ={name: value}, hostname="a", now=0)
 
     return load_job
+
+
+def test_a_body_in_an_unknown_charset_is_refused(load_job):
+    result = load_job("", contentType="text/plain; charset=utf8mb4", body="a")
+    assert result.config is None
+    assert [finding.path[-1] for finding in result.findings] == ["contentType"]
 
 
 @pytest.mark.parametrize(
