@@ -19,10 +19,8 @@ from cronstable.config.pasted import SPACES, check_command, check_value, may_be_
 from cronstable.config.yaml_hints import suggest_fix
 from cronstable.model.finding import Finding, KeyPath, Severity
 from cronstable.model.job import Json
-from cronstable.system.text_files import has_bad_bytes
+from cronstable.system.text_files import find_bad_byte
 
-_BAD_BYTE_BASE: Final = 0x10FE00
-"""Bytes that are not UTF-8 pass the parser as private-use characters, counted from this one."""
 _LINE_END: Final = "\r\n|[\r\n\x85\u2028\u2029]"
 _LAYOUT: Final = rf"(?<![^\r\n])[- {SPACES}]*(?:\w+:[ {SPACES}]*)?"
 """The indentation of a line, with its list marker, its key and the space after it."""
@@ -95,15 +93,21 @@ def unpack(position: int) -> tuple[int, int]:
 
 def parse(file: str, text: str) -> YamlDocument:
     """Parse the contents of ``file``. Errors are recorded in the document's ``findings`` and never raised."""
-    if is_damaged := has_bad_bytes(text):
-        text = text.translate({0xDC00 + byte: _BAD_BYTE_BASE + byte for byte in range(0x80, 0x100)})
+    if (at := find_bad_byte(text)) is not None:
+        document = YamlDocument(file)
+        document.add(*_locate(text, at), "not UTF-8", hint="save the file as UTF-8")
+        return document
     document = _parse_text(file, text)
     if may_be_pasted(text):
         document = _repair_layout(document, text)
         _report_pasted(document)
-    if is_damaged:
-        _report_bad_bytes(document)
     return document
+
+
+def _locate(text: str, index: int) -> tuple[int, int]:
+    """Return the one-based line and column of a character."""
+    before = re.split(_LINE_END, text[:index])
+    return len(before), len(before[-1]) + 1
 
 
 def _parse_text(file: str, text: str) -> YamlDocument:
@@ -150,10 +154,9 @@ def _repair_layout(document: YamlDocument, text: str) -> YamlDocument:
     if repaired == text:
         return document
     at = next(i for i, character in enumerate(text) if character != repaired[i])
-    before = re.split(_LINE_END, text[:at])
     document = _parse_text(document.file, repaired)
     message = f"{name_character(text[at])} is read as a space in indentation and after keys; type plain spaces"
-    document.findings.append(Finding(document.file, len(before), len(before[-1]) + 1, (), message, Severity.ADVISORY))
+    document.findings.append(Finding(document.file, *_locate(text, at), (), message, Severity.ADVISORY))
     return document
 
 
@@ -166,16 +169,6 @@ def _report_pasted(document: YamlDocument) -> None:
             remark = check_value(value, quoted=bool(position & 1))
         if remark := remark or check_value(str(path[-1])):
             document.findings.append(Finding(document.file, *unpack(position), path, remark, Severity.ADVISORY))
-
-
-def _report_bad_bytes(document: YamlDocument) -> None:
-    """Reject the file if a byte that is not UTF-8 is outside its comments."""
-    for path, value, position in _walk(document, document.root):
-        if found := re.search(f"[{chr(_BAD_BYTE_BASE + 0x80)}-{chr(_BAD_BYTE_BASE + 0xFF)}]", f"{path[-1]}{value}"):
-            message = f"byte 0x{ord(found[0]) - _BAD_BYTE_BASE:02X} is not UTF-8"
-            document.add(*unpack(position), message, hint="save the file as UTF-8")
-            document.root = None
-            return
 
 
 def _get_line(text: str, index: int) -> str:

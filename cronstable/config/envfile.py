@@ -32,6 +32,8 @@ def parse_env_file(text: str, warn: Callable[[str], None] = lambda _: None) -> d
     """
     variables: dict[str, str] = {}
     for number, line in enumerate(split_lines(text), start=1):
+        if has_bad_bytes(line):
+            raise EnvFileError(number, "not UTF-8; save the file as UTF-8")
         if remark := check_line_end(line):
             warn(f"line {number}: {remark}")
         stripped = line.strip()
@@ -47,8 +49,6 @@ def parse_env_file(text: str, warn: Callable[[str], None] = lambda _: None) -> d
         value, remark = _parse_value(right)
         if "\0" in value:
             raise EnvFileError(number, f"the value of {name} contains a NUL character")
-        if has_bad_bytes(value):
-            raise EnvFileError(number, f"the value of {name} is not UTF-8; save the file as UTF-8")
         variables[name] = value
         if not remark and "$" in value and not right.lstrip().startswith("'") and refers_to_variable(value, variables):
             remark = "has a variable, which is not expanded; write the whole value, or put it in single quotes"

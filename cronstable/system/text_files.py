@@ -1,7 +1,7 @@
 """Reads the text files that users write: YAML, crontabs, env files and secrets."""
 
-import codecs
 import errno
+import json
 import os
 import re
 import select
@@ -18,13 +18,6 @@ MAX_SMALL_FILE_BYTES: Final = 1 << 20
 PIPE_TIMEOUT: Final = 2
 """Seconds for which a named pipe may have no writer."""
 
-# The little-endian mark of UTF-32 starts with that of UTF-16, so it comes first.
-_MARKS: Final = {
-    "UTF-32": (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE),
-    "UTF-16": (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE),
-}
-_UNMARKED_UTF16: Final = rb"(?:[^\0]\0){2}|(?:\0[^\0]){2}"
-
 
 def read_text_file(path: str, *, limit: int = MAX_SMALL_FILE_BYTES) -> str:
     """Read a file such as a secret. It may be UTF-8, or UTF-16 or UTF-32 with a byte order mark.
@@ -33,8 +26,9 @@ def read_text_file(path: str, *, limit: int = MAX_SMALL_FILE_BYTES) -> str:
     cause, never the content.
     """
     text = read_leniently(path, limit)
-    if has_bad_bytes(text):
-        raise OSError(errno.EILSEQ, "it is not UTF-8; save it as UTF-8")
+    if (at := find_bad_byte(text)) is not None:
+        line = len(split_lines(text[:at]))
+        raise OSError(errno.EILSEQ, f"line {line} is not UTF-8; save the file as UTF-8")
     return text
 
 
@@ -77,34 +71,32 @@ def _open(path: str, flags: int) -> int:
 def read_stream(file: BinaryIO, limit: int) -> str:
     """Read and decode at most ``limit`` bytes. Raise ``OSError`` if there are more, as with /dev/zero.
 
-    Bytes that are not UTF-8 become lone surrogates, so that a parser can ignore them in comments.
+    Bytes that are not UTF-8 become lone surrogates, so that a parser can name their line, or keep them in a command.
     """
     data = file.read(limit + 1)
     if len(data) > limit:
         raise OSError(errno.EFBIG, f"it has more than {limit} bytes")
-    for encoding, marks in _MARKS.items():
-        if data.startswith(marks):
-            try:
-                return data.decode(encoding).lstrip("\ufeff")
-            except UnicodeDecodeError:
-                raise OSError(errno.EILSEQ, f"it is damaged {encoding}; save it as UTF-8") from None
-    if b"\0" in data[:2] and re.match(_UNMARKED_UTF16, data):
-        raise OSError(errno.EILSEQ, "it looks like UTF-16 without a byte order mark; save it as UTF-8")
-    return data.decode("utf-8", "surrogateescape").lstrip("\ufeff")
+    try:
+        return data.decode(json.detect_encoding(data), "surrogateescape")
+    except UnicodeDecodeError:  # Damaged UTF-16 or UTF-32 can have bytes for which there is no surrogate.
+        raise OSError(errno.EILSEQ, "it is not UTF-8; save the file as UTF-8") from None
+
+
+def find_bad_byte(text: str) -> int | None:
+    """Return the index in ``text`` of the first byte that was not UTF-8, or None."""
+    found = None if text.isascii() else re.search("[\udc80-\udcff]", text)
+    return None if found is None else found.start()
 
 
 def has_bad_bytes(text: str) -> bool:
     """Return True if ``text`` came from bytes that are not UTF-8."""
-    return not text.isascii() and re.search("[\udc80-\udcff]", text) is not None
+    return find_bad_byte(text) is not None
 
 
 def split_lines(text: str) -> list[str]:
-    """Split at the line ends that the file uses.
+    """Split at LF or CRLF, or at CR in a file without LF.
 
-    In a file with line feeds, other line ends are ordinary characters: a command may pass a carriage return to ``tr``.
+    Universal newlines would cut a crontab's command that passes a carriage return to ``tr``.
     """
-    end = "\n"
-    if end not in text:
-        end = text[-1] if text.endswith(("\x85", "\u2028", "\u2029")) else "\r"
-    # Joining files with cat leaves byte order marks at the start of lines.
-    return [line.rstrip("\r").lstrip("\ufeff\u200b") for line in text.split(end)]
+    end = "\n" if "\n" in text else "\r"
+    return [line.rstrip("\r") for line in text.split(end)]

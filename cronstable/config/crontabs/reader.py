@@ -146,7 +146,8 @@ class CrontabReader(Struct):
             if not line.strip() or line.lstrip().startswith("#"):
                 self._read_comment(number, line.strip())
                 continue
-            if has_bad_bytes(line):
+            # A command keeps its bytes, as under cron. The import cannot write them into YAML.
+            if has_bad_bytes(line) and (self.for_import or not _FIRST_COLUMN.match(line)):
                 self._report_error(number, "not UTF-8", "save the file as UTF-8")
             elif (variable := _VARIABLE.fullmatch(line)) and not _FIRST_COLUMN.match(line):
                 self._drop_name()

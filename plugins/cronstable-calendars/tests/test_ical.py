@@ -77,6 +77,12 @@ def test_the_export_of_each_program_gives_its_days_and_times(load_ics, name, lin
     assert not result.findings
 
 
+def test_bad_bytes_in_a_name_are_replaced_and_a_folded_character_is_joined(load_ics):
+    event = b"BEGIN:VEVENT\nUID:a\nDTSTART;VALUE=DATE:20301224\nSUMMARY:B\xfcro Gr\xc3\n \xbcn\nEND:VEVENT\n"
+    (line,) = show(load_ics(b"BEGIN:VCALENDAR\n" + event + b"END:VCALENDAR\n"))
+    assert line.endswith("B\ufffdro Grün")
+
+
 def test_joined_files_give_the_events_of_all(load_ics):
     joined = b"".join((SAMPLES / f"{name}.ics").read_bytes() for name in EXPECTED)
     assert show(load_ics(joined)) == sorted(line for lines in EXPECTED.values() for line in lines)

@@ -83,8 +83,13 @@ def test_two_crontabs_of_one_name_are_refused(load_files: Any) -> None:
 
 
 def test_a_line_that_is_not_utf8_is_named(load_files: Any) -> None:
-    result = load_files({"c.cron": b"@daily echo\n@daily \xff\n"}, path="c.cron", environ={"TZ": "UTC"})
+    result = load_files({"c.cron": b"@daily echo\nA=\xff\n"}, path="c.cron", environ={"TZ": "UTC"})
     assert [(f.line, f.message) for f in result.findings] == [(2, "not UTF-8")]
+
+
+def test_a_command_keeps_its_bytes(load_files: Any) -> None:
+    (job,) = load_files({"c.cron": b"# B\xfcro\n@daily ls /b\xfcro\n"}, path="c.cron").config.jobs
+    assert job.command.encode("utf-8", "surrogateescape") == b"ls /b\xfcro"
 
 
 @pytest.mark.parametrize(

@@ -61,7 +61,7 @@ def test_every_duplicate_of_a_file_is_found() -> None:
         (b'a: "b\n', 2, "YAML: found unexpected end of stream"),
         (b"a: b: c\n", 1, "YAML: mapping values are not allowed"),
         (b"a: 1\n---\nb: 2\n", 2, "second YAML document"),
-        (b"a: \xff\n", 1, "byte 0xFF is not UTF-8"),
+        (b"a: 1\n# \xff\nb: \xff\n", 2, "not UTF-8"),
         (b"a: 1\nb: \x01\n", 2, "control character U+0001"),
         (b"a: *nothing\n", 1, "is undefined"),
         (b"a: &x [*x]\n", 1, "refers to a value that contains it"),

@@ -6,7 +6,7 @@ from cronstable.config.envfile import EnvFileError, parse_env_file
 
 
 def test_lines_comments_export_and_quotes() -> None:
-    text = "\ufeff# a comment\n\nA=1\n export B = two words \nC='it # stays'\r\nD=\"x=y\"\nE=\nA=2\nF='half\n"
+    text = "# a comment\n\nA=1\n export B = two words \nC='it # stays'\r\nD=\"x=y\"\nE=\nA=2\nF='half\n"
     assert parse_env_file(text) == {"A": "2", "B": "two words", "C": "it # stays", "D": "x=y", "E": "", "F": "'half"}
 
 

@@ -20,8 +20,6 @@ FORMS = {
     "utf-16-be": lambda text: f"\ufeff{text}".encode("utf-16-be"),
     "utf-32": lambda text: text.encode("utf-32"),
     "cr": lambda text: text.replace("\n", "\r"),
-    "nel": lambda text: text.replace("\n", "\x85"),
-    "latin-1 comments": lambda text: text.encode().replace("Mü".encode(), b"M\xfc"),
     "no-break layout": lambda text: text.replace("  ", "\xa0 ").replace("e: ", "e:\xa0").replace(" *", "\xa0*"),
 }
 
@@ -36,12 +34,16 @@ def test_a_saved_file_equals_the_clean_one(load_files, tmp_path, form):
     assert read_text_file(str(tmp_path / "secret")).strip() == "token"
 
 
-@pytest.mark.parametrize("name", FILES)
-@pytest.mark.parametrize(("encoding", "says"), [("latin-1", "not UTF-8"), ("utf-16-le", "UTF-16 without a byte order")])
-def test_an_ambiguous_encoding_is_named(load_files, name, encoding, says):
-    result = load_files(FILES | {name: FILES[name].replace("token", "töken").encode(encoding)}, path=".")
+@pytest.mark.parametrize(
+    ("name", "place"),
+    [("a.yaml", "a.yaml:1:"), ("crontab", "crontab:2:"), ("env", "env, line 1:"), ("secret", "line 1 is")],
+)
+def test_another_encoding_gets_one_error(load_files, name, place):
+    result = load_files(FILES | {name: FILES[name].replace("token", "töken").encode("latin-1")}, path=".")
     assert result.config is None
-    assert says in format_findings(result.findings)
+    assert len(result.findings) == 1
+    assert place in format_findings(result.findings)
+    assert "save the file as UTF-8" in format_findings(result.findings)
 
 
 @pytest.mark.parametrize(

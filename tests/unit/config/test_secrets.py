@@ -30,7 +30,7 @@ def _job(source: str) -> str:
         ("{fromFile: ''}", "`fromFile` is empty"),
         ("{fromFile: absent}", "cannot be read: No such file or directory"),
         ("{fromFile: empty}", "is empty"),
-        ("{fromFile: binary}", "is damaged UTF-16"),
+        ("{fromFile: binary}", "it is not UTF-8"),
         ('{fromFile: "a\\0b"}', "not a usable path"),
         ("{fromFile: .}", "cannot be read: Is a directory"),
         ("{fromEnvVar: UNSET}", "the variable UNSET, which holds the secret, is not set"),

@@ -54,7 +54,7 @@ def test_errors_do_not_reveal_the_secret(tmp_path: Path, monkeypatch: pytest.Mon
         ({"fromEnvVar": "NO_SUCH_SECRET"}, "empty"),
         ({"fromFile": str(tmp_path / "empty")}, "empty"),
         ({"fromFile": str(tmp_path / "gone")}, "No such file"),
-        ({"fromFile": str(binary)}, "it is not UTF-8"),
+        ({"fromFile": str(binary)}, "line 1 is not UTF-8"),
         ({"value": ""}, "empty"),
     ):
         with pytest.raises(InvalidSettings, match=why) as raised:

@@ -23,7 +23,7 @@ def build(timeout=None, **section):
 
 @pytest.mark.parametrize(("code", "has_policy"), [(0, True), (3, True), (0, False)])
 def test_an_eviction_has_one_result_for_an_early_and_a_late_follower(play, monkeypatch, code, has_policy):
-    if not has_policy:  # as a Job of 2.5
+    if not has_policy:
         monkeypatch.setattr("cronstable_k8s.jobs.spec._add_failure_policy", lambda spec: None)
 
     @play

@@ -57,7 +57,6 @@ def convert(load_text):
         lambda items: b"".join(yaml.safe_dump(item, explicit_start=True).encode("utf-8-sig") for item in items),
         lambda items: yaml.safe_dump_all(items).encode("utf-32"),
         lambda items: yaml.safe_dump_all(items).encode("utf-16-le"),
-        lambda items: b"# caf\xe9\n" + yaml.safe_dump_all(items).encode(),
         lambda items: yaml.safe_dump_all(items).replace("kind: ", "kind:\t").replace("\nspec:", "\nspec:\t# tab"),
         lambda items: re.sub("(?m)^ +", lambda indent: "\xa0" * len(indent[0]), yaml.safe_dump_all(items)),
         lambda items: yaml.safe_dump_all(items).replace(" name: ", " name: &same ").replace("image: ", "image: !x "),
@@ -125,10 +124,10 @@ def test_values_are_read_as_kubectl_reads_them(convert):
     assert [pod["containers"][0][key] for key in ("command", "args")] == [["/srv", "hi"], ["echo\n\u2003 indented\n"]]
 
 
-def test_a_byte_that_is_not_utf_8_is_not_imported(convert):
-    (job,), notes = convert(json.dumps([cronjob("bad?"), cronjob()]).encode().replace(b"?", b"\xe9"), code=1)
-    assert job.name == "report"
-    assert "left out: it has a byte that is not UTF-8" in notes
+def test_a_file_that_is_not_utf_8_gets_one_error():
+    result = CliRunner().invoke(cronjob_command, ["-"], input=b"kind: CronJob\n# caf\xe9\n# caf\xe9\n")
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert result.stderr == "Error: <stdin>:2: not UTF-8; save the file as UTF-8\n"
 
 
 @pytest.mark.parametrize(

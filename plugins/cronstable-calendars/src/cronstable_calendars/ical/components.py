@@ -112,11 +112,4 @@ def _unfold(text: str) -> Iterator[tuple[int, str]]:
 
 def _join(pieces: list[str]) -> str:
     """Join the pieces of a line. A fold may split a character, whose bytes arrive as lone surrogates."""
-    line = "".join(pieces)
-    if line.isascii():
-        return line
-    data = line.encode("utf-8", "surrogateescape")
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        return data.decode("cp1252", "replace")
+    return "".join(pieces).encode("utf-8", "surrogateescape").decode("utf-8", "replace")

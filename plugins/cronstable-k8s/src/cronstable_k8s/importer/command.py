@@ -1,5 +1,6 @@
 """The command line of the importer."""
 
+import json
 from collections import Counter
 from typing import BinaryIO, Final
 
@@ -8,7 +9,7 @@ import click
 from cronstable.api import InvalidSettings, format_config
 from cronstable_k8s.importer.cronjobs import convert_cronjob
 from cronstable_k8s.job_schema import VERBATIM
-from cronstable_k8s.jobs.documents import RENDER_HINT, decode_text, has_bad_bytes, is_template, parse_objects
+from cronstable_k8s.jobs.documents import RENDER_HINT, is_template, parse_objects
 from cronstable_k8s.jobs.manifests import Object, describe_problem
 
 MAX_BYTES: Final = 64 << 20
@@ -35,7 +36,10 @@ def cronjob_command(file: BinaryIO) -> int:
         content = file.read(MAX_BYTES + 1)
         if len(content) > MAX_BYTES:
             raise ValueError(f"it has more than {MAX_BYTES} bytes")
-        objects = parse_objects(decode_text(content))
+        objects = parse_objects(content.decode(json.detect_encoding(content)))
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise click.ClickException(f"{source}:{line}: not UTF-8; save the file as UTF-8") from None
     except (OSError, ValueError) as error:
         raise click.ClickException(f"{source} cannot be read: {error}") from None
     if not any(item.get("kind") == "CronJob" for item in objects):
@@ -68,8 +72,6 @@ def _add_job(jobs: dict[str, Object], name: str, item: Object) -> list[str]:
         return [f"left out: its kind is {item.get('kind', 'missing')}"]
     if name in jobs:
         return ["left out: an earlier CronJob has the same name"]
-    if has_bad_bytes(item):
-        return ["left out: it has a byte that is not UTF-8; save the file as UTF-8"]
     # Quoted placeholders are valid YAML, and a command may contain them on purpose.
     hints = [RENDER_HINT] if is_template(str(item)) else []
     notes: list[str] = []

@@ -24,8 +24,6 @@ _HINTS: Final = {
     r"^ *\t": "indent with spaces, not tabs",
     r"^\s*```": "remove the ``` lines of the Markdown code block",
 }
-_BAD_BYTE: Final = "\U0010fe00"
-"""The private-use character that stands for a byte that is not UTF-8. Such bytes are allowed in comments."""
 _SPACES: Final = "\xa0\u2000-\u200a\u202f\u205f\u3000"
 """A character class of the Unicode spaces in text copied from web pages. YAML does not treat them as spaces."""
 _LAYOUT: Final = re.compile(rf"(?<![^\r\n])[- {_SPACES}]*(?:[\w./-]+:[ {_SPACES}]*)?")
@@ -89,20 +87,6 @@ def _fit_to_key(node: yaml.ScalarNode, key: str) -> yaml.ScalarNode:
     if is_float and _NUMBER_KEY.fullmatch(key) and float(node.value).is_integer():
         return yaml.ScalarNode(f"{_TAG}int", str(int(float(node.value))))
     return node
-
-
-def decode_text(content: bytes) -> str:
-    """Decode UTF-8, UTF-16 or UTF-32, or raise ``ValueError``."""
-    encoding = json.detect_encoding(content)
-    try:
-        return re.sub("[\udc80-\udcff]", _BAD_BYTE, content.decode(encoding, "surrogateescape"))
-    except UnicodeError:
-        raise ValueError(f"it is damaged {encoding.upper()}; save it as UTF-8") from None
-
-
-def has_bad_bytes(item: object) -> bool:
-    """Return True if an object has a byte that ``decode_text`` could not decode."""
-    return _BAD_BYTE in json.dumps(item, ensure_ascii=False)
 
 
 def is_template(text: str) -> bool:

@@ -74,7 +74,7 @@ def _add_failure_policy(spec: Object) -> None:
 
 
 def _wrap_script(pod: Object, options: JobOptions) -> None:
-    # A daemon of 2.5 would take the mark for output.
+    # Where output fails a run, a mark that is taken for output would fail it too.
     container, is_marked = pod["spec"]["containers"][0], not options.fails_when.produces_stdout
     shell, _, script = container["command"]
     entrypoint = make_entrypoint(shell, f"echo '{FIRST_LINE.decode()}'" if is_marked else "")
