@@ -1,9 +1,20 @@
 """The messages that the notifier contract sends."""
 
+from collections.abc import Collection
 from dataclasses import replace
 from typing import Final, get_args
 
-from cronstable.api import Alert, HealthChange, Job, Lateness, LeaderChange, Message, QuorumLoss, Report
+from cronstable.api import (
+    Alert,
+    HealthChange,
+    Job,
+    Lateness,
+    LeaderChange,
+    Message,
+    QuorumLoss,
+    Report,
+    template_variables,
+)
 from cronstable.model.decision import STUCK
 from cronstable.model.runs import INTERRUPTED, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import HealthEvent
@@ -76,6 +87,14 @@ def list_events(job: Job) -> dict[str, Message]:
         "a QuorumLoss in which no node leads": QuorumLoss(NODE, NOW, quorate=True),
         **{f"the HealthChange {event}": HealthChange(event, NODE, NOW, "a detail") for event in get_args(HealthEvent)},
     }
+
+
+def choose_ordinary(job: Job, ignores: Collection[str]) -> Message:
+    """Return the report of a failed run, or else the first message whose event the notifier does not ignore."""
+    for message in list_events(job).values():
+        if template_variables(message)["event"] not in ignores:
+            return message
+    raise AssertionError("The harness's `ignores` lists every event. Remove those that the notifier sends.")
 
 
 def list_hostile(job: Job) -> dict[str, Message]:

@@ -4,7 +4,7 @@ import asyncio
 import io
 import logging
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -23,7 +23,7 @@ from cronstable.offline_host import OfflineHost
 from cronstable.plugin.manager import Plugins, load_factory
 from cronstable.system.clock import SystemClock
 from cronstable.testing._loading import drop_other_checks, explain_missing, load_installed, load_texts
-from cronstable.testing._messages import make_failure
+from cronstable.testing._messages import choose_ordinary
 from cronstable.testing._receiver import SECRET, Mode, Receiver
 from cronstable.testing.history import record_event
 from cronstable.testing.host import FakeHost
@@ -74,12 +74,16 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class Sender:
-    """A notifier and its surroundings. ``make`` creates another notifier, and ``log`` has the lines of all loggers."""
+    """A notifier and its surroundings. ``make`` creates another notifier, and ``log`` has the lines of all loggers.
+
+    ``ordinary`` is a plain message that the notifier does not ignore.
+    """
 
     backend: NotifierBackend
     notifier: Notifier
     make: Callable[[], Awaitable[Notifier]]
     job: Job
+    ordinary: Message
     receiver: Receiver
     calls: HostCalls
     log: io.StringIO
@@ -103,12 +107,12 @@ class Sender:
 
     @asynccontextmanager
     async def send_into_silence(self) -> AsyncIterator[Attempt]:
-        """Enter the block when a report has arrived unanswered, or its send has ended. Then wait for that end."""
+        """Enter the block when a message has arrived unanswered, or its send has ended. Then wait for that end."""
         attempt, is_ready = Attempt(), anyio.Event()
         self.receiver.on_silence = partial(asyncio.get_running_loop().call_soon_threadsafe, is_ready.set)
 
         async def send() -> None:
-            await self._try(attempt, make_failure(self.job), Mode.SILENT)
+            await self._try(attempt, self.ordinary, Mode.SILENT)
             is_ready.set()
 
         with anyio.move_on_after(self.time_limit):
@@ -137,7 +141,9 @@ class Sender:
 
 
 @asynccontextmanager
-async def open_sender(name: str, text: str, receiver: Receiver, address: str) -> AsyncIterator[Sender]:
+async def open_sender(
+    name: str, text: str, receiver: Receiver, address: str, ignores: Collection[str]
+) -> AsyncIterator[Sender]:
     """Build the installed notifier ``name`` from the YAML ``text`` of its section."""
     plugins = load_installed(lambda found: name in found.notifiers)
     assert name in plugins.notifiers, explain_missing("notifier", name, plugins.notifiers, plugins)
@@ -162,7 +168,9 @@ async def open_sender(name: str, text: str, receiver: Receiver, address: str) ->
     # A notifier's own client must not ask this machine's proxy for the receiver.
     with _capture_log() as log, patch.dict(os.environ, no_proxy="127.0.0.1"):
         try:
-            yield Sender(provided.descriptor, await make(), make, job, receiver, calls, log)
+            yield Sender(
+                provided.descriptor, await make(), make, job, choose_ordinary(job, ignores), receiver, calls, log
+            )
         finally:
             await real.http.close()
 

@@ -72,5 +72,8 @@ class CasServerHarness(CasHarness):
     def silence(self) -> AbstractAsyncContextManager[None]:
         return self._proxy.silence()
 
+    def cut(self, after: int) -> AbstractAsyncContextManager[Callable[[], bool]]:
+        return self._proxy.cut(after)
+
     def connections(self) -> int:
         return self._proxy.connections()

@@ -14,9 +14,9 @@ from cronstable.plugin.contract.lease_store import ClaimLog, LeaseStore, RebootM
 from cronstable.plugin.contract.state_store import StateStore
 
 KEPT_EVENTS: Final = 40
-STORE_CALLS: Final = frozenset(
+STORE_CALLS: Final = CasStore.__abstractmethods__ | {
     name for kind in (LeaseStore, ClaimLog, RebootMarks, StateStore) for name in vars(kind) if name[0] != "_"
-)
+}
 HARNESS_CALLS: Final = (
     "record",
     "delete",

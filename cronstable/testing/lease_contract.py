@@ -23,9 +23,9 @@ from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.plugin.contract.lease_store import LeaseStore, SupportsClose
 from cronstable.system.clock import SystemClock
+from cronstable.testing._swap_contract import SwapContract
 from cronstable.testing.clock import step_all_clocks, until
 from cronstable.testing.history import record_event
-from cronstable.testing.kit import AsyncContractKit
 from cronstable.testing.races import Races, real_threads
 
 TTL: Seconds = 15.0
@@ -141,8 +141,11 @@ async def read_record(harness: LeaseHarness) -> LeaseRecord:
     return record
 
 
-class LeaseStoreContract(AsyncContractKit, suite=True):
-    """The tests that every lease store must pass. They request leases of ``ttl`` seconds and end well within that."""
+class LeaseStoreContract(SwapContract, suite=True):
+    """The tests that every lease store must pass. They request leases of ``ttl`` seconds and end well within that.
+
+    For a ``CasStore``, they also test ``get`` and ``swap`` themselves.
+    """
 
     ttl: Seconds = TTL
 

@@ -9,7 +9,7 @@ import anyio
 from cronstable.api import ClosesIncidents, HasReceivers, Message, NotDelivered, Report, template_variables
 from cronstable.messages.notifier_calls import describe_error
 from cronstable.model.redaction import find_secret_sources
-from cronstable.testing._messages import EVALUATED, list_events, list_hostile, make_failure
+from cronstable.testing._messages import EVALUATED, list_events, list_hostile
 from cronstable.testing._receiver import SECRET, Mode, Receiver, has_secret, serve_http
 from cronstable.testing._sender import JOB_SECRET, Attempt, Sender, open_sender
 from cronstable.testing.kit import AsyncContractKit
@@ -24,6 +24,7 @@ class NotifierHarness:
     needs the address ``http://${RECEIVER}`` in its section. For another protocol, see ``receive``.
     ``answer``: the status and the body with which that server accepts a request.
     ``ignores``: the events that the notifier leaves out on purpose, such as ``onSuccess`` or ``leader_change``.
+    ``send`` must return for them without an error. The tests of failures send the first event that is not among them.
     ``has_statuses``: False if the receiver, such as a file or a command, cannot say whether a failure is temporary.
     ``sends_secret``: False if the receiver never sees the secret, as when the notifier only signs with it.
     """
@@ -60,7 +61,7 @@ class NotifierHarness:
 async def _open(harness: NotifierHarness) -> AsyncIterator[Sender]:
     harness._receiver.reset()  # A module may give one harness to all its tests.
     with serve_http(harness._receiver, harness._answer) as address:
-        async with open_sender(harness._name, harness._section, harness._receiver, address) as sender:
+        async with open_sender(harness._name, harness._section, harness._receiver, address, harness._ignores) as sender:
             yield sender
 
 
@@ -81,17 +82,17 @@ async def _deliver(harness: NotifierHarness, sender: Sender, what: str, message:
 
 
 async def _deliver_first(harness: NotifierHarness, sender: Sender) -> None:
-    """Send an ordinary report, so that a wrong harness is not taken for a fault of the notifier."""
+    """Send an ordinary message, so that a wrong harness is not taken for a fault of the notifier."""
     remedy = (
         "If the notifier expects another response, set the harness's `answer`. "
         "If it has its own HTTP client, give it the address http://${RECEIVER}."
     )
-    await _deliver(harness, sender, "an ordinary report", make_failure(sender.job), remedy)
+    await _deliver(harness, sender, "an ordinary message", sender.ordinary, remedy)
 
 
 async def _deliver_again(harness: NotifierHarness, sender: Sender) -> None:
     remedy = "The host goes on using the notifier, so discard a connection whose call has failed or was cancelled."
-    await _deliver(harness, sender, "the second try of a report", make_failure(sender.job), remedy)
+    await _deliver(harness, sender, "the second try of a message", sender.ordinary, remedy)
 
 
 def _check_failure(harness: NotifierHarness, attempt: Attempt, mode: Mode) -> None:
@@ -165,14 +166,14 @@ class NotifierContract(AsyncContractKit, suite=True):
             if list(find_secret_sources(section)):
                 assert SECRET in str(section), 'Write the secret in the harness\'s section as {value: "${SECRET}"}.'
             for mode in _PROMPT_MODES:
-                _check_secrets(sender, await sender.send(make_failure(sender.job), mode))
+                _check_secrets(sender, await sender.send(sender.ordinary, mode))
 
     async def test_the_secret_is_not_printed(self, harness: NotifierHarness) -> None:
         """The daemon's standard output and standard error go to its log."""
         with redirect_stdout(io.StringIO()) as printed, redirect_stderr(printed):
             async with _open(harness) as sender:
                 for mode in _PROMPT_MODES:
-                    await sender.send(make_failure(sender.job), mode)
+                    await sender.send(sender.ordinary, mode)
         for line in printed.getvalue().splitlines():
             assert not has_secret(line), (
                 f"The secret is in the daemon's output: {line.replace(SECRET, '${SECRET}'):.300}\nRemove the `print`."
@@ -202,13 +203,13 @@ class NotifierContract(AsyncContractKit, suite=True):
         """The host sends a message again only after ``OSError`` or ``NotDelivered(retry=True)``."""
         for mode in (Mode.BUSY, Mode.DROPPING):
             async with _open(harness) as sender:
-                _check_failure(harness, await sender.send(make_failure(sender.job), mode), mode)
+                _check_failure(harness, await sender.send(sender.ordinary, mode), mode)
                 await _deliver_again(harness, sender)
 
     async def test_a_refusal_is_told_and_not_retried(self, harness: NotifierHarness) -> None:
         """The operator must learn of a wrong token, and a retry would only delay the next messages."""
         async with _open(harness) as sender:
-            _check_failure(harness, await sender.send(make_failure(sender.job), Mode.REFUSING), Mode.REFUSING)
+            _check_failure(harness, await sender.send(sender.ordinary, Mode.REFUSING), Mode.REFUSING)
 
     async def test_a_slow_receiver_does_not_block_the_daemon(self, harness: NotifierHarness) -> None:
         """The event loop that runs ``send`` also starts the jobs and renews the lease."""

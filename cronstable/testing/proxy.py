@@ -1,7 +1,7 @@
-"""A TCP proxy that makes a real server fail or go silent."""
+"""A TCP proxy that makes a real server fail, go silent or lose a connection."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
 from typing import Literal, Self
 
@@ -21,6 +21,8 @@ class TcpProxy:
         self._mode: Mode = "up"
         self._clients: dict[asyncio.StreamWriter, asyncio.Task[object] | None] = {}
         self._silenced: set[asyncio.StreamWriter] = set()
+        self._packets_until_cut: int | None = None
+        self._has_cut = False
         self._stack = ExitStack()
 
     def __enter__(self) -> Self:
@@ -42,6 +44,43 @@ class TcpProxy:
     def silence(self) -> AbstractAsyncContextManager[None]:
         """Drop all traffic. Only connections that are opened after the block work again."""
         return self._enter_mode("silent")
+
+    @asynccontextmanager
+    async def cut(self, after: int) -> AsyncIterator[Callable[[], bool]]:
+        """Forward ``after`` more packets, in either direction, and close all connections at the next one.
+
+        If that packet is a request, its first half arrives, and the server is down until the block ends, as if the
+        client had crashed. If it is an answer, it is lost, and new connections work.
+        The block gets a function that says whether the cut has happened.
+        """
+        self._portal.call(self._plan_cut, after)
+        try:
+            yield lambda: self._has_cut
+        finally:
+            self._portal.call(self._end_cut)
+
+    def _plan_cut(self, after: int) -> None:
+        self._packets_until_cut = after
+        self._has_cut = False
+
+    def _end_cut(self) -> None:
+        self._packets_until_cut = None
+        self._set_mode("up")
+
+    def _pass_on(self, packet: bytes, target: asyncio.StreamWriter, *, is_request: bool) -> None:
+        if self._packets_until_cut == 0:
+            self._packets_until_cut = None
+            self._has_cut = True
+            self._set_mode("down")
+            if is_request:
+                # A pipeline of several commands loses its later ones.
+                target.write(packet[: len(packet) // 2])
+            else:
+                self._set_mode("up")
+            return
+        if self._packets_until_cut is not None:
+            self._packets_until_cut -= 1
+        target.write(packet)
 
     @asynccontextmanager
     async def _enter_mode(self, mode: Mode) -> AsyncIterator[None]:
@@ -75,7 +114,7 @@ class TcpProxy:
             with suppress(OSError):
                 while data := await source.read(65536):
                     if client not in self._silenced:
-                        target.write(data)
+                        self._pass_on(data, target, is_request=target is not client)
                         await target.drain()
             # A silenced client must not learn that the server has hung up.
             if target is not client or client not in self._silenced:

@@ -6,6 +6,7 @@ test is repeated for each line. A store that holds a lock at that line makes the
 
 import sys
 import threading
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from types import FrameType
@@ -37,6 +38,18 @@ def real_threads(threads: Threads | None = None) -> Iterator[None]:
         THREADS_OVERRIDE.reset(token)
 
 
+@contextmanager
+def raise_alone() -> Iterator[None]:
+    """Take a failed assertion out of the ``ExceptionGroup`` of a task group, so that pytest's summary has its text."""
+    try:
+        yield
+    except ExceptionGroup as group:
+        for error in group.exceptions:
+            if isinstance(error, AssertionError):
+                raise error from None
+        raise
+
+
 class _RealThreads(ThreadLanes):
     async def run[T](self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
         with real_time():
@@ -44,11 +57,15 @@ class _RealThreads(ThreadLanes):
 
 
 class _PausingThreads:
-    """A ``Threads`` that pauses once, at the ``stop``-th distinct line that its calls execute in ``packages``."""
+    """A ``Threads`` that pauses once, at the ``stop``-th line that its calls execute in ``packages``.
 
-    def __init__(self, threads: Threads, packages: set[str], stop: int, pause: Seconds) -> None:
+    Only the first ``visits`` executions of each line count.
+    """
+
+    def __init__(self, threads: Threads, packages: set[str], stop: int, pause: Seconds, visits: int) -> None:
         self._threads, self._packages, self._stop, self._pause = threads, packages, stop, pause
-        self._lines: set[tuple[str, int]] = set()
+        self._visits = visits
+        self._lines: Counter[tuple[str, int]] = Counter()
         self.used = self.paused = False
         self.resume = threading.Event()
 
@@ -68,17 +85,22 @@ class _PausingThreads:
         if self.paused or frame.f_globals.get("__name__", "").partition(".")[0] not in self._packages:
             return None
         if event == "line":
-            self._lines.add((frame.f_code.co_filename, frame.f_lineno))
-            if len(self._lines) > self._stop:
+            line = (frame.f_code.co_filename, frame.f_lineno)
+            self._lines[line] = min(self._lines[line] + 1, self._visits)
+            if self._lines.total() > self._stop:
                 self.paused = True
                 self.resume.wait(self._pause)
         return self._trace
 
 
 class Races:
-    """The rounds of one race on ``store``. Iterate over it, and call ``run`` once in each round."""
+    """The rounds of one race on ``store``. Iterate over it, and call ``run`` once in each round.
 
-    def __init__(self, store: object) -> None:
+    With ``visits=2``, a round also pauses at the second execution of a line, as in a loop over keys.
+    """
+
+    def __init__(self, store: object, *, visits: int = 1) -> None:
+        self._visits = visits
         self._packages = {kind.__module__.partition(".")[0] for kind in type(store).__mro__}
         self._threads = _RealThreads()
         self._round = 0
@@ -92,7 +114,7 @@ class Races:
 
     async def run[T, U](self, first: Awaitable[T], rival: Awaitable[U]) -> tuple[T | None, U | None]:
         """Interrupt ``first`` with ``rival``. A result is None for ``StoreUnavailable``, which a conflict may cause."""
-        pausing = _PausingThreads(self._threads, self._packages, self._round - 1, self._pause)
+        pausing = _PausingThreads(self._threads, self._packages, self._round - 1, self._pause, self._visits)
         results: list[T | None] = []
         answer: U | None = None
 
@@ -108,9 +130,10 @@ class Races:
             # A rival that takes much longer than in its fastest round is waiting for a lock.
             self._pause = min(self._pause, MIN_PAUSE + 3 * (anyio.current_time() - start))
 
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(run_first)
-            tasks.start_soon(run_rival)
+        with raise_alone():
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(run_first)
+                tasks.start_soon(run_rival)
         self._paused = pausing.paused
         return results[0], answer
 

@@ -7,13 +7,18 @@ from cronstable_sqlite import CAPABILITIES
 from cronstable_sqlite.store import SqliteStore
 
 from cronstable.leadership import LeaseTiming
-from cronstable.testing.cas import CasHarness
-from cronstable.testing.claims_contract import ClaimLogContract
-from cronstable.testing.election_contract import ElectionContract, LeaseWorld
-from cronstable.testing.fault_contract import ClaimFaultContract, LeaseFaultContract
-from cronstable.testing.lease_contract import LeaseStoreContract
-from cronstable.testing.levels import Level, certify
-from cronstable.testing.marks_contract import RebootMarksContract
+from cronstable.testing import (
+    CasHarness,
+    ClaimFaultContract,
+    ClaimLogContract,
+    ElectionContract,
+    LeaseFaultContract,
+    LeaseStoreContract,
+    LeaseWorld,
+    Level,
+    RebootMarksContract,
+    certify,
+)
 
 
 @pytest.fixture

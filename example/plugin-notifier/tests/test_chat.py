@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.testing.notifier_contract import NotifierContract, NotifierHarness
+from cronstable.testing import NotifierContract, NotifierHarness
 
 SECTION = """
 room: https://chat.example.org/rooms/ops

@@ -6,11 +6,7 @@ from contextlib import asynccontextmanager, closing
 import pytest
 from cronstable_sqlite_state.store import SqliteState
 
-from cronstable.testing.cas import CasHarness
-from cronstable.testing.clock import VirtualClock
-from cronstable.testing.host import FakeHost
-from cronstable.testing.lease_contract import LeaseStoreContract
-from cronstable.testing.state_contract import StateStoreContract
+from cronstable.testing import CasHarness, FakeHost, LeaseStoreContract, StateStoreContract, VirtualClock
 
 
 class Harness:

@@ -1,10 +1,12 @@
 """Each check of the notifier contract catches faults that are planted in the example, and names their remedy."""
 
 from pathlib import Path
+from typing import get_args
 
 import anyio
 import pytest
 
+from cronstable.api import HealthEvent, JobEvent
 from cronstable.config import format_findings
 from cronstable.plugin.manager import load_plugins
 from cronstable.testing import _receiver
@@ -111,6 +113,31 @@ class TestPager(NotifierContract):
         changes |= before(JUDGE, "assert answer.status > 400 or (answer.status, answer.content) == (202, b'ok')")
         plant(monkeypatch, changes | add_receivers("['a', 'b']", close="pass") | CLOSES)
         return NotifierHarness("chat", SECTION, answer=(202, b"ok"), ignores={"onSuccess"})
+
+
+ONLY_THE_CLUSTER = before("variables = api", "if not isinstance(message, api.LeaderChange | api.QuorumLoss): return")
+OTHER_EVENTS = {*get_args(JobEvent), *get_args(HealthEvent)}
+
+
+class TestClusterNotifier(NotifierContract):
+    """A notifier for only ``leader_change`` and ``quorum_loss`` passes."""
+
+    @pytest.fixture
+    def harness(self, monkeypatch):
+        plant(monkeypatch, ONLY_THE_CLUSTER)
+        return NotifierHarness("chat", SECTION, ignores=OTHER_EVENTS)
+
+
+def test_a_fault_of_a_cluster_notifier_is_caught(monkeypatch):
+    plant(monkeypatch, ONLY_THE_CLUSTER | {"{answer.status}": "{answer.content}"})
+    harness = NotifierHarness("chat", SECTION, ignores=OTHER_EVENTS)
+    assert "The secret is in the error" in read_failure(NotifierContract, "no_secret", harness)
+
+
+def test_a_harness_cannot_ignore_every_event(monkeypatch):
+    plant(monkeypatch, {})
+    harness = NotifierHarness("chat", SECTION, ignores={*OTHER_EVENTS, "leader_change", "quorum_loss"})
+    assert "lists every event" in read_failure(NotifierContract, "refusal", harness)
 
 
 @pytest.mark.parametrize(("check", "changes", "remedy"), list_cases(FAULTS))
