@@ -75,18 +75,15 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
     # Beyond the limits, every daemon picks the lowest keys. Two daemons that share most jobs still share a name.
     keys = sorted(by_key)[:MAX_JOBS_IN_DIRECTORY]
     jobs = {_make_name(common, key): by_key[key] for key in keys[:MAX_JOBS_ON_MACHINE]}
-    # A daemon of release 2.8 holds and checks no name for a single job, but these two for all of them.
-    of_all = [
-        _make_name(files, sorted(job.name for job in config.jobs)),
-        _make_name(config.job_set_id, _describe_surroundings(config.jobs)),
-    ]
-    on_machine = [*jobs, of_path, *(_make_name(common, key) for key in of_all)]
+    # The same files count also if no job has a name of its own, as when all are `@manual`.
+    of_files = _make_name(files, sorted(job.name for job in config.jobs))
+    on_machine = [*jobs, of_path, _make_name(common, of_files)]
     directory = store.get("path")
     if not isinstance(directory, str):
         return DaemonNames(on_machine, jobs=jobs)
     # Each container can mount the directory at another path.
     place = (node, store | {"path": None})
-    return DaemonNames(on_machine, directory, [_make_name(place, key) for key in (*keys, *of_all)], jobs=jobs)
+    return DaemonNames(on_machine, directory, [_make_name(place, key) for key in (*keys, of_files)], jobs=jobs)
 
 
 def name_copy_owner(config: Config, hostname: str) -> str:
@@ -128,12 +125,6 @@ def _select_command_variables(jobs: Iterable[Job], environ: Mapping[str, str]) -
             text = job.command if isinstance(job.command, str) else " ".join(job.command)
             named.update(_SHELL_VARIABLE.findall(text))
     return {name: environ[name] for name in named & environ.keys() if not _SESSION_VARIABLE.fullmatch(name)}
-
-
-def _describe_surroundings(jobs: Iterable[Job]) -> list[str]:
-    """Return the settings that tell two job sets apart, although the job-set ID leaves them out."""
-    distinct = {(job.options.environment, job.options.working_directory) for job in jobs}
-    return sorted(dump_canonical((_drop_secrets(variables), directory)) for variables, directory in distinct)
 
 
 def _drop_secrets(variables: Iterable[tuple[str, str]]) -> dict[str, str]:

@@ -75,9 +75,7 @@ def main(plan_fd: int, status_fd: int) -> None:
     os.set_inheritable(status_fd, False)
     os.set_inheritable(plan_fd, False)
     size = os.fstat(plan_fd).st_size
-    data = os.pread(plan_fd, size, 0)
-    # A daemon of 2.5 or earlier writes JSON. It starts this file between an upgrade and its restart.
-    plan: ExecPlan = (__import__("json") if data.startswith(b'{"') else marshal).loads(data)
+    plan: ExecPlan = marshal.loads(os.pread(plan_fd, size, 0))
 
     def note(path: str) -> None:
         try:

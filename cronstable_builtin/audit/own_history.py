@@ -216,7 +216,7 @@ class OwnHistory:
     def _lacks_rows(self, job: Job, stored: Sequence[RunRecord], since: EpochSeconds) -> bool:
         """Return True if the first rows only look old: a slow clock has dated them, or they are late without a mark.
 
-        Nodes before 2.8 do not mark their late rows.
+        The late rows that releases up to 2.7 have stored have no mark.
         """
         if self._state.shared and is_every_node(job) and self._lacks_node(job, stored, since):
             return True

@@ -91,7 +91,7 @@ class RosterKeeper(ReplicaObserver):
         """Exchange rosters with a peer. If its store is older than this node's, also get its versions of the jobs."""
         greeting = AskHistory(jobs=(), since=0, limit=0, roster=self._roster)
         peer: Roster | None = decode(await exchange.ask(node, encode(greeting)), HistoryPage).roster
-        if peer is None:  # A node before 2.8 has no roster, and does not hand out its versions.
+        if peer is None:  # A node that has moved to a shared store has no roster.
             self.learn(Roster(node))
             return
         self.learn(peer)

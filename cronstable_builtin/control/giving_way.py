@@ -56,7 +56,7 @@ class GivingWay:
         self._jobs = format_names(config.unrunnable_jobs, NAMED_JOBS) if elects else ""
         policies = (job.options.cluster_policy for job in config.jobs if job.options.enabled)
         self._has_prefer_leader_jobs = ClusterPolicy.PREFER_LEADER in policies
-        # A symptom makes all nodes publish their status, also those of 2.9.
+        # A symptom makes all nodes publish their status.
         self._statuses.share_notice(TOPIC, None, "yes" if self._jobs else "")
         if self._jobs and not self._cluster.is_running:
             self._cluster.set_gives_way(True)

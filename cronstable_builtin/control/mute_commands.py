@@ -44,13 +44,6 @@ class MuteCommands(PauseCommands):
             return False, f"not confirmed: the nodes cannot exchange more separate mutes, so use a pattern; {rest}"
         if self._status_exchange.find_transport() is None:
             return False, f"not confirmed: {later}" if self._state.shared else NOT_CONNECTED
-        unheard = await self._wait_for_nodes(change)
-        older = sorted(each.node for each in self._status_exchange.list_statuses() if each.mutes is None)
-        problems = []
-        if older and change.pause is not None:
-            problems.append(f"messages are still sent by {', '.join(older)}, because mutes need version 2.10")
-        if unheard:
-            problems.append(f"no answer from {', '.join(unheard)}; {later}")
-        if problems:
-            return False, f"not confirmed: {'; '.join(problems)}"
+        if unheard := await self._wait_for_nodes(change):
+            return False, f"not confirmed: no answer from {', '.join(unheard)}; {later}"
         return True, f"confirmed by {', '.join(sorted({self._loaded.node, *self._list_informed(change)}))}"

@@ -27,8 +27,8 @@ CACHE_TIME: Final[Seconds] = 5.0
 class CronEndFinder(CronAdviser):
     """Cron may have run an active line until now, and any other line until its crontab last changed.
 
-    The file's time also shows a switch by hand or by an older release. It does not show which line has changed, so an
-    edit of another line keeps the earlier times from starting late too.
+    The file's time also shows a switch by hand. It does not show which line has changed, so an edit of another
+    line keeps the earlier times from starting late too.
     """
 
     _machine: Machine

@@ -34,7 +34,7 @@ from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT, list_known
 from cronstable_builtin.cluster_view.rules.messages import decode, encode, take_page
 from cronstable_builtin.cluster_view.runs.replica import Replica
-from cronstable_builtin.cluster_view.runs.stop_notices import FIRST_TIMEOUT, LAST_TIMEOUT, StopNotices
+from cronstable_builtin.cluster_view.runs.stop_notices import LAST_TIMEOUT, StopNotices
 from cronstable_builtin.leaseless.former_owners import FormerOwners
 from cronstable_builtin.leaseless.open_work import OpenWorkList
 from cronstable_builtin.leaseless.other_owners import OtherOwners
@@ -107,15 +107,12 @@ class LostWork:
             await self._woken.wait(delay if self._cluster.has_peers else None)
 
     async def hand_over(self) -> None:
-        """At the stop, leave the durable runs to the peers, if those that answer all adopt runs."""
+        """At the stop, leave the durable runs to the peers, if one of them answers."""
         exchange, orphans = self._notices.exchange, self._peer_runs.list_to_leave()
         if exchange is None or not orphans:
             return
-        if not all(each.adopts for each in await _collect(exchange, AskAboutWork(()), FIRST_TIMEOUT)):
-            return
         for question in _split([OpenWork(each.key.job, "", (), (each,)) for each in orphans]):
-            answers = await _collect(exchange, question, LAST_TIMEOUT)
-            if not (answers and all(each.adopts for each in answers)):
+            if not await _collect(exchange, question, LAST_TIMEOUT):
                 return
             self._peer_runs.leave(each.key.run_id for work in question.work for each in work.orphans)
 

@@ -182,17 +182,10 @@ class OpenWorkList(RunObserver):
     def _counts_early(self, name: str, at: EpochSeconds) -> bool:
         """Return True if a time can be missed although the job's edit has not reached a quorum yet."""
         job = self._find_job(name)
-        if job is None or not self._cluster.has_other_job_set or is_made_up_soon(job, at):
-            return False
-        # A node before 2.8 would catch up on that time.
-        updates = filter(None, map(self._replica.get_last_update, self._replica.members))
-        return all(each.sender.lifetime and each.sender.lifetime.idle_after for each in updates)
+        return job is not None and self._cluster.has_other_job_set and not is_made_up_soon(job, at)
 
     def _shares_runs(self, node: str) -> bool:
-        """Return True if ``node`` sends updates.
-
-        A node with a plugin from before 2.2 does not, so what is left to it would never become known.
-        """
+        """Return True if ``node`` sends updates. Otherwise, what is left to it would never become known."""
         last = self._replica.get_last_update(node)
         return last is not None and not (last.sender.is_stopping and self._has_unannounced_daemon(node))
 
@@ -342,9 +335,7 @@ class OpenWorkList(RunObserver):
         """
         jobs = {work.job: self._answer_for_job(work, is_own=is_own) for work in question.work}
         watched = TimeRange(self._due.since, self._due.through or 0)
-        return WorkAnswer(
-            self._replica.node, watched, self._find_absences(), jobs, adopts=True, peer_names=self._name_peers()
-        )
+        return WorkAnswer(self._replica.node, watched, self._find_absences(), jobs, peer_names=self._name_peers())
 
     def _answer_for_job(self, work: OpenWork, *, is_own: bool) -> JobAnswer:
         job = self._gate.find_job(work.job)

@@ -335,7 +335,7 @@ class Rollout(RunObserver, OccurrenceAdviser):
         return True
 
     def _note_polls(self) -> None:
-        """Notice a new process on a node that has stopped. With an old plugin, it starts runs but sends no messages."""
+        """Notice a new process on a node that has stopped. It may start runs before its first message arrives."""
         if not self._closed_at or (view := self._cluster.view()) is None:
             return
         for peer in view.peers:

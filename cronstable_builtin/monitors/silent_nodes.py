@@ -195,7 +195,7 @@ class SilentNodes:
             return change
         if sender in self._read_silences():
             return None
-        # A node of 2.7 does not say what it has sent.
+        # The sender publishes no silences, as when its files ask for no such messages. A wait might never end.
         return SilenceChange(gone=[], returned=[], after=change.after)
 
     async def _store_change(self, silent: Collection[str], back: Collection[str]) -> SilenceChange | None:

@@ -46,7 +46,7 @@ class StoppedJobFinder:
     def _update(self) -> None:
         job_set = self._loaded.config.job_set_id
         others = [each.status for each in self._statuses.list_received() if each.is_alive]
-        peers = [self._describe_peer(each) for each in others if each.job_set != job_set]
+        peers = [_describe_peer(each) for each in others if each.job_set != job_set]
         peers.sort(key=lambda peer: peer.node)
         lead = Lead()
         with suppress(Exception):  # The gate logs the failure of a plugin's view.
@@ -65,11 +65,11 @@ class StoppedJobFinder:
             self.duties = replace(plan.duties, is_leader=is_leader, stopped=shared, unfit=unfit)
         self._statuses.share_duties(self.duties)
 
-    def _describe_peer(self, status: NodeStatus) -> Peer:
-        if status.duties is not None:
-            return Peer(status.node, status.is_candidate, status.duties.as_leader, status.duties.as_follower, ())
-        own = (each for each in self._differences.current if each.node == status.node)
-        return Peer(status.node, status.is_candidate, None, None, next((each.only_here for each in own), ()))
+
+def _describe_peer(status: NodeStatus) -> Peer:
+    if status.duties is None:
+        return Peer(status.node, status.is_candidate, as_leader=None, as_follower=None)
+    return Peer(status.node, status.is_candidate, status.duties.as_leader, status.duties.as_follower)
 
 
 class StoppedJobs:

@@ -15,7 +15,7 @@ import pytest
 
 from cronstable import __version__
 from cronstable.plugin.manager import load_plugins
-from tests.conftest import LAST_RELEASE, RELEASES
+from tests.conftest import LAST_RELEASE
 from tests.integration.daemon import SLOW_POLL, wait_for_run_list, wait_until
 from tests.live.mesh import Mesh, settle
 
@@ -36,9 +36,6 @@ JOBS = """\
     onFailure:
       retry: {maximumRetries: 1, initialDelay: 0.2, maximumDelay: 0.2, backoffMultiplier: 1}
 """
-LAST_PLUGINS = (f"plugins-{LAST_RELEASE}",)
-PLUGINS_SINCE_2_0 = tuple(f"plugins-{version}" for version in reversed(RELEASES))
-PLUGINS_SINCE_2_1 = PLUGINS_SINCE_2_0[:-1]
 HANG = """
 if rm $CRONSTABLE_JOB_NAME.$NODE 2>/dev/null; then
   echo $CRONSTABLE_RUN_ID $$ > $CRONSTABLE_JOB_NAME.$NODE.hangs
@@ -51,14 +48,14 @@ fi
 def select_build(build_release, tmp_path_factory):
     """A function that returns the variables that select a build.
 
-    ``old`` is the release, and ``new`` is the work tree. ``plugins-VERSION`` is the new host with released plugins.
+    ``old`` is the release, and ``new`` is the work tree. ``old-plugins`` is the new host with the release's plugins.
     """
 
     @cache
-    def unpack(version):
-        """Return the folders of a release's host and plugins. The builds share them, and so their bytecode."""
+    def unpack():
+        """Return the folders of the release's host and plugins. The builds share them, and so their bytecode."""
         host, plugins = tmp_path_factory.mktemp("host"), tmp_path_factory.mktemp("plugins")
-        for name, wheel in build_release(version).items():
+        for name, wheel in build_release(LAST_RELEASE).items():
             shutil.unpack_archive(wheel, host if name == "cronstable" else plugins, "zip")
         return host, plugins
 
@@ -69,10 +66,9 @@ def select_build(build_release, tmp_path_factory):
     def select(build):
         if build == "new":
             return {}
-        if build != "old":
-            _, plugins = unpack(build.removeprefix("plugins-"))
+        host, plugins = unpack()
+        if build == "old-plugins":
             return put_first(plugins)
-        host, plugins = unpack(LAST_RELEASE)
         with (host / "cronstable/__init__.py").open("a") as file:
             file.write(f"__version__ = {MARKED_RELEASE!r}\n")
         wheels = build_release(LAST_RELEASE)
@@ -163,7 +159,7 @@ def roll(start, restart):
     ``carry`` surrounds each handover between the old host and the new one.
     """
 
-    def roll(fleet, plugin_builds, carry=carry_pause):
+    def roll(fleet, carry=carry_pause):
         first, second = fleet.nodes
         start(first, "old")
         fleet.start_polling()
@@ -173,7 +169,7 @@ def roll(start, restart):
         fleet.wait_for_next_run()
         leader = fleet.wait_for_leader(30)
         (successor,) = (node for node in fleet.nodes if node is not leader)
-        for build in (*plugin_builds, "new", "old", "old"):
+        for build in ("old-plugins", "new", "old", "old"):
             is_mixed = is_on(leader, "old") != is_on(successor, "old")
             if is_mixed:
                 mute_beside_release(fleet)
@@ -181,7 +177,7 @@ def roll(start, restart):
                 restart(fleet, leader, build)
             leader, successor = successor, leader
         leading = [build for build, _, _ in fleet.occurrences()]
-        assert set(leading) == {"old", *plugin_builds, "new"}
+        assert set(leading) == {"old", "old-plugins", "new"}
         assert leading[0] == leading[-1] == "old"
         fleet.expect_each_second_once()
         assert fleet.two_leaders_at() == []
@@ -220,29 +216,24 @@ def expect_history(fleet):
 
 
 @pytest.mark.parametrize(
-    ("backend", "plugins"),
+    "backend",
     [
-        ("postgres", LAST_PLUGINS),
-        pytest.param("postgres", PLUGINS_SINCE_2_1, marks=pytest.mark.release),
-        pytest.param("filesystem", PLUGINS_SINCE_2_0, marks=pytest.mark.release),
-        pytest.param("etcd", PLUGINS_SINCE_2_0, marks=pytest.mark.release),
+        "postgres",
+        pytest.param("filesystem", marks=pytest.mark.release),
+        pytest.param("etcd", marks=pytest.mark.release),
     ],
-    indirect=["backend"],
+    indirect=True,
 )
-def test_a_store_loses_no_run_and_keeps_the_history(backend, plugins, roll, carry_retry, make_fleet):
+def test_a_store_loses_no_run_and_keeps_the_history(backend, roll, carry_retry, make_fleet):
     fleet = make_fleet(2, backend_of=backend.section, jobs=JOBS + backend.state)
-    roll(fleet, plugins, carry_retry)
+    roll(fleet, carry_retry)
     expect_history(fleet)
 
 
 @pytest.mark.release
-@pytest.mark.parametrize(
-    ("backend", "plugins"),
-    [("redis", PLUGINS_SINCE_2_1), ("consul", PLUGINS_SINCE_2_1), ("kubernetes", PLUGINS_SINCE_2_0)],
-    indirect=["backend"],
-)
-def test_a_server_without_a_state_store_loses_no_run(backend, plugins, roll, make_fleet):
-    roll(make_fleet(2, backend_of=backend.section, jobs=JOBS), plugins)
+@pytest.mark.parametrize("backend", ["redis", "consul", "kubernetes"], indirect=True)
+def test_a_server_without_a_state_store_loses_no_run(backend, roll, make_fleet):
+    roll(make_fleet(2, backend_of=backend.section, jobs=JOBS))
 
 
 @pytest.fixture
@@ -251,38 +242,23 @@ def slow_polls(monkeypatch):
     monkeypatch.setattr("tests.live.fleet.FAST_POLL", SLOW_POLL)
 
 
-@pytest.fixture
-def roll_gossip(start, restart, make_fleet, tmp_path, free_ports, slow_polls):
-    """A function that takes three nodes from the release to the work tree and back. It returns the fleet."""
-
-    def roll_gossip(plugin_builds, state=""):
-        fleet = make_fleet(3, backend_of=Mesh(tmp_path, free_ports(3)).cluster_of, jobs=JOBS + state)
-        a, b, c = fleet.nodes
-        start(fleet, "old")
-        fleet.wait_until_whole(60)
-        settle(fleet)
-        fleet.wait_for_next_run()
-        upgrade = [(a, "new"), (b, "new"), (c, "new"), *((a, build) for build in plugin_builds)]
-        for node, build in (*upgrade, (a, "old"), (b, "old"), (c, "old")):
-            restart(fleet, node, build, gossip=True)
-            assert fleet.wait_for_leader(30) is a
-            if (node, build) == upgrade[0]:
-                mute_beside_release(fleet)
-        assert {build for build, _, _ in fleet.occurrences()} == {"old", "new", *plugin_builds}
-        fleet.expect_no_traceback()
-        return fleet
-
-    return roll_gossip
-
-
-def test_gossip_loses_no_run(roll_gossip):
-    roll_gossip(LAST_PLUGINS).expect_each_second_once()
-
-
-@pytest.mark.release
-def test_gossip_with_the_plugins_of_every_release_starts_no_run_twice(roll_gossip):
-    """The oldest plugins carry no messages between the hosts, so their handovers may skip a run."""
-    assert roll_gossip(PLUGINS_SINCE_2_0).find_duplicates() == []
+@pytest.mark.usefixtures("slow_polls")
+def test_gossip_loses_no_run(start, restart, make_fleet, tmp_path, free_ports):
+    fleet = make_fleet(3, backend_of=Mesh(tmp_path, free_ports(3)).cluster_of, jobs=JOBS)
+    a, b, c = fleet.nodes
+    start(fleet, "old")
+    fleet.wait_until_whole(60)
+    settle(fleet)
+    fleet.wait_for_next_run()
+    upgrade = [(a, "new"), (b, "new"), (c, "new"), (a, "old-plugins")]
+    for node, build in (*upgrade, (a, "old"), (b, "old"), (c, "old")):
+        restart(fleet, node, build, gossip=True)
+        assert fleet.wait_for_leader(30) is a
+        if (node, build) == upgrade[0]:
+            mute_beside_release(fleet)
+    assert {build for build, _, _ in fleet.occurrences()} == {"old", "new", "old-plugins"}
+    fleet.expect_no_traceback()
+    fleet.expect_each_second_once()
 
 
 @pytest.fixture

@@ -43,7 +43,7 @@ def test_a_page_that_installs_the_unit_installs_the_exemption_even_without_needr
 
 def test_the_role_installs_the_exemption_before_apt_runs():
     first, *_ = yaml.safe_load((REPO / "packaging/ansible/roles/cronstable/tasks/install.yml").read_text())
-    assert first["vars"]["cronstable_exemption"].endswith(f"/{EXEMPTION}")
+    assert first["ansible.builtin.copy"]["src"].endswith(f"/{EXEMPTION}")
     # Only with the final slash does Ansible create the folder.
     assert first["ansible.builtin.copy"]["dest"] == INSTALLED.removesuffix("cronstable.conf")
 

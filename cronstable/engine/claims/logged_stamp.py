@@ -8,7 +8,7 @@ from cronstable.engine.claims.rules.metadata import STAMP
 from cronstable.plugin.contract.lease_store import Claims
 
 MAX_RECORDS: Final = 50
-"""A stamp follows within seconds of any work, so it is near the end of the log. Older releases log none."""
+"""A stamp follows within seconds of any work, so it is near the end of the log. A log up to 2.7 has none."""
 
 
 async def find_logged_stamp(log: Claims) -> int | None:

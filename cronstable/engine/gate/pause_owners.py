@@ -50,7 +50,7 @@ class PauseOwners:
                 yield self._add_key(name, "".join(change.lines), change)  # Such a record has at most one line key.
 
     def _add_key(self, name: str, key: str, change: PauseChange) -> NamedChange:
-        """Without a ``key``, use the line key that the name had at the time. Older versions send none."""
+        """Without a ``key``, use the line key that the name had at the time. Older stored pauses have none."""
         return NamedChange(name, key or self._names.lines.find_key(name, change.at), change)
 
     def find_owner(self, named: NamedChange) -> str | None:

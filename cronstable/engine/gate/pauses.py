@@ -52,7 +52,7 @@ MIN_RETENTION: Final[Seconds] = pause_rules.KEPT_FOR
 CHANGES_KEPT: Final = 256
 """The most changes that are remembered for one job, and in the stream of the groups."""
 MAX_JOB_RECORDS: Final = 100
-"""The most jobs for which one change is also written to each job's stream, where older versions look for it."""
+"""The most jobs for which one change is also written to each job's stream."""
 ORDER_STEP: Final = 0.001
 
 
@@ -328,7 +328,7 @@ class PauseTracker:
     def _share_new_names(self) -> None:
         """Add a copy of each renamed job's pause to the pause set, under the new name.
 
-        Some nodes cannot know of the rename: one of release 2.8, and one that has no store or a new store.
+        A node that has no store, or a new store, cannot know of the rename.
         """
         for copy in self._owners.copy_for_new_names(self.pause_set.changes, self.active):
             extended = pause_rules.merge(self.pause_set, PauseSet((copy,)), self._clock.now().wall)

@@ -131,7 +131,7 @@ class EditFollower:
         return version is not None and version.nodes == nodes and self.is_responsible(present, incident, job)
 
     def _note_destinations(self, name: str, incident: Incident, job: Job) -> None:
-        """Keep the hashes in step with the job. A node of an older release drops them when it changes the incident."""
+        """Keep the hashes in step with the job. An incident that was stored up to 2.8 has none."""
 
         def note(latest: Incident) -> Incident:
             hooks = [page.hook for page in latest.pages] if is_for_hooks(name) else [ALERT]

@@ -14,7 +14,7 @@ from cronstable.model.decoding import decode_as
 
 PREFIX: Final = "alerts"
 HOOKS_PREFIX: Final = "alerts/hooks"
-"""The incidents of ``hook_incidents.py``. They have sent no alert, so a node of 2.8 sends nothing for them."""
+"""The incidents of ``hook_incidents.py``. They have sent no alert."""
 WRITE_TRIES: Final = 5
 
 type Change = Callable[[Incident | None], Awaitable[Incident | None]]

@@ -14,7 +14,6 @@ class AskHistory(Struct, frozen=True, tag="history"):
 
     ``limit``: the most stored rows to read per job. ``skip``: the rows of the first job that the caller already has.
     ``former_names``: by job, for a node that lacks a rename. ``until``: see ``select_period``.
-    Nodes before 2.8 neither send nor read these two, or a ``roster``.
     """
 
     jobs: tuple[str, ...]
@@ -44,7 +43,7 @@ class HistoryPart(Struct, frozen=True, omit_defaults=True):
 class HistoryPage(Struct, frozen=True):
     """A part for each of the first jobs of an ``AskHistory``. ``more``: the last of them has further rows.
 
-    ``beginning``: the node's ``HistoryBeginning.at``. Nodes before 2.8 send neither that nor a ``roster``.
+    ``beginning``: the node's ``HistoryBeginning.at``.
     """
 
     parts: tuple[HistoryPart, ...]
@@ -54,10 +53,7 @@ class HistoryPage(Struct, frozen=True):
 
 
 class AskVersions(Struct, frozen=True, tag="versions"):
-    """A request for a ``VersionsPage``. ``skip``: the versions that the caller already has.
-
-    Nodes before 2.8 refuse it.
-    """
+    """A request for a ``VersionsPage``. ``skip``: the versions that the caller already has."""
 
     skip: int = 0
 

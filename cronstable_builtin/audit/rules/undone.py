@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from cronstable.engine.journal.rules.row_order import TOLERANCE
 
-# The Ansible role imports this name from here, also that of earlier releases.
+# The Ansible role of the previous release imports this name from here.
 from cronstable.engine.state.rules.versions import list_counted as list_counted
 from cronstable.model.account import NO_HISTORY, RULED_OUT, JobHistory, Series, Standing, judge_row
 from cronstable.model.clock import EpochSeconds

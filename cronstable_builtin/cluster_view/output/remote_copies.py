@@ -137,11 +137,7 @@ class RemoteCopies:
         """Ask under the name that the run had, which its node knows even if it lacks a rename."""
         table = self._replica.table
         names = {run.key.run_id: run.key.job for _, run in table.list_running(ask.job)}
-        rows = table.list_rows(ask.job)
-        # A node before 2.8 shares the rows of a former name only with the audit.
-        for series_of_node in self._host.snapshot().undone.get(ask.job, {}).values():
-            rows += (series.row for series in series_of_node if series.row is not None)
-        names |= {row.key.run_id: row.former_name for row in rows if row.former_name}
+        names |= {row.key.run_id: row.former_name for row in table.list_rows(ask.job) if row.former_name}
         return structs.replace(ask, job=names.get(ask.run, ask.job))
 
     async def _ask[T](self, node: str, request: Struct, kind: type[T], within: Seconds) -> T:

@@ -28,7 +28,7 @@ class Lifetime(Struct, frozen=True):
     """When a daemon has started and stopped. It starts only occurrences after the first time and up to the second.
 
     ``formed_at`` is when the cluster first had a quorum, as far as the daemon knows.
-    It has started no elected job for a time after ``idle_after``. A daemon before 2.8 does not say that.
+    It has started no elected job for a time after ``idle_after``. Updates stored up to 2.7 do not say that.
     """
 
     started_at: EpochSeconds

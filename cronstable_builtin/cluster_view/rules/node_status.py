@@ -25,7 +25,7 @@ MAX_ERROR_LENGTH: Final = 300
 MAX_ALERTS: Final = 16
 """The most alerts in a status. Each has a row, and a status must stay small."""
 DIFFERENT_JOBS: Final = "different-jobs"
-"""The topic whose notice has a key of its own, where nodes of 2.6 read it."""
+"""The topic whose notice has a key of its own in a status."""
 
 
 class Notice(Struct, frozen=True, order=True):
@@ -84,7 +84,7 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     heard: tuple[str, ...] = ()  # the ``asks`` of other nodes that this node has read
     confirmed: tuple[str, ...] = ()  # the changes among those that this leader has logged
     pause_set: PauseSet | None = field(default=None, name="book")
-    mutes: str | None = None  # the digest of the mutes; a node of 2.9 sends none
+    mutes: str | None = None  # the digest of the mutes; peers expect it even if it is blank
     mute_set: PauseSet | None = None
     sketch: Sketch | None = None
     missing: dict[str, Names] = {}  # by another job set: this node's jobs that it lacks

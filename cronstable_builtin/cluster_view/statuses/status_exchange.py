@@ -395,7 +395,7 @@ class StatusExchange:
             self._mute_set = self._mutes.pause_set
             self._mute_digest = compute_pause_digest(self._mute_set)
             self._announce_mutes_until = boot + ANNOUNCE_FOR
-        is_disputed = any(other.mutes not in (None, self._mute_digest) for other in others)
+        is_disputed = any(other.mutes != self._mute_digest for other in others)
         return self._mute_set if is_disputed or boot < self._announce_mutes_until else None
 
     def describe_zones(self) -> str | None:

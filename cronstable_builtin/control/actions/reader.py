@@ -1,6 +1,5 @@
 """Reads the actions of the whole cluster: from a shared state store, or else from each node."""
 
-import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -11,7 +10,6 @@ from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Seconds
-from cronstable.model.cluster_runs import Member
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import Action
 from cronstable_builtin.cluster_view.own_work import OwnWork
@@ -62,15 +60,12 @@ class ActionReader:
         coverage = self._runs.get_coverage()
         view = self._work.get_view()
         others = [each for each in self._runs.list_members() if each.name != self._loaded.node]
-        old = [each for each in others if _is_too_old(each) and each.status != "stopped"]
-        problems += (f"{each.name} has version {each.version}, which records no actions" for each in old)
         if coverage.source == "none":
             problems.append("only this node's actions are shown, because it has no contact with another")
         elif coverage.source == "peers":
             async with anyio.create_task_group() as tasks:
                 for peer in others:
-                    if peer not in old:
-                        tasks.start_soon(self._ask, peer.name, ask, found, problems)
+                    tasks.start_soon(self._ask, peer.name, ask, found, problems)
             if view is not None and view.lease is None and view.cluster_size > len(others) + 1:
                 problems.append("a node cannot be asked for its actions: it has never been in contact")
         found = records.take_newest(found, limit)
@@ -108,7 +103,3 @@ class ActionReader:
                     ask = replace(ask, last=(last.at, last.id), limit=ask.limit - len(page.actions))
         except OSError as error:
             problems.append(f"{node} cannot be asked for its actions: {describe_error(error)}")
-
-
-def _is_too_old(member: Member) -> bool:
-    return re.match(r"2\.[0-6]\b", member.version or "") is not None

@@ -22,7 +22,7 @@ MIN_RETENTION: Final[Seconds] = 3600.0
 class Entry(msgspec.Struct, frozen=True, array_like=True):
     """A key that was reserved for a run at the wall time ``at``. ``started`` is set once the start is confirmed.
 
-    ``params`` is the hash of the run's parameters. A node of version 2.1 drops this field when it rewrites the shard.
+    ``params`` is the hash of the run's parameters. An entry that release 2.1 has stored lacks it.
     """
 
     run_id: str

@@ -28,7 +28,7 @@ class OrphanedRun(Struct, frozen=True):
 
 
 class Circumstances(Struct, frozen=True, omit_defaults=True):
-    """How the open occurrences of a job came due. Nodes before 2.8 neither send nor read this.
+    """How the open occurrences of a job came due.
 
     ``is_in_change``: the nodes had different files, or one had stopped in order.
     ``early``: the times that were due before a quorum had the job. ``owners``: the nodes that were to start them.
@@ -53,7 +53,6 @@ class AskAboutWork(Struct, frozen=True, tag="fates"):
     """A request for ``WorkAnswer``. The receiver also keeps the work open, in case it comes to own the job.
 
     A stopping node also passes on the ``absences`` that have ended, so that they outlast a rolling restart.
-    The tag must stay ``fates``, because nodes of 2.7 read it.
     """
 
     work: tuple[OpenWork, ...]
@@ -79,13 +78,13 @@ class WorkAnswer(Struct, frozen=True):
 
     Its scheduler has seen the times in ``watched``, and has started only the known ones among them. ``absences`` has,
     by node, the times around its last orderly stop that it has not started.
-    ``adopts`` is False for a node before 2.7, which records every orphan as interrupted.
-    ``peer_names`` has, by address, the name of each peer that it has met. Nodes before 2.8 do not send it.
+    ``adopts`` is only sent: a stopping node of the previous release hands over no run without it.
+    ``peer_names`` has, by address, the name of each peer that it has met.
     """
 
     node: str
     watched: TimeRange
     absences: dict[str, TimeRange]
     jobs: dict[str, JobAnswer]
-    adopts: bool = False
+    adopts: bool = True
     peer_names: dict[str, str] = {}

@@ -27,13 +27,12 @@ class Role(Enum):
 
 
 class Peer(Struct, frozen=True):
-    """A node with another job set. ``lacks`` has the jobs that it is known to lack altogether."""
+    """A node with another job set. Its sketches are None until it has noticed the difference."""
 
     node: str
     is_candidate: bool
-    as_leader: Sketch | None  # None for a node of 2.9
+    as_leader: Sketch | None
     as_follower: Sketch | None
-    lacks: tuple[str, ...]
 
     def get_sketch(self, role: Role) -> Sketch | None:
         return self.as_leader if role is Role.LEADER else self.as_follower
@@ -111,11 +110,10 @@ class Plan:
         return unfit
 
     def _list_omitted(self, peer: Peer, role: Role) -> Collection[str]:
-        expected = self._list_duties(peer.node, role)
         sketch = peer.get_sketch(role)
         if sketch is None:
-            return set(peer.lacks).intersection(expected.values())
-        return job_sets.list_missing(expected, sketch)
+            return ()
+        return job_sets.list_missing(self._list_duties(peer.node, role), sketch)
 
     def _list_moved(self, peers: Sequence[Peer], lead: Lead) -> set[str]:
         """Return the jobs that a node starts, although these files want them elsewhere. They lose no run."""

@@ -33,5 +33,5 @@ def resolve_tags(request: web.Request, snapshot: HostSnapshot) -> list[str]:
 
 
 def echo_tags(request: web.Request) -> TaggedJson:
-    """Repeat the request's tags in the answer. A node before 2.8 ignores ``tag``, and clients must notice that."""
+    """Repeat the request's tags in the answer. A client can then check that the node has applied them."""
     return {"tags": request.query.getall("tag")} if "tag" in request.query else {}

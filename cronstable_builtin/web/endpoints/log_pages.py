@@ -22,7 +22,6 @@ from cronstable_builtin.web.endpoints.run_lookup import (
     find_origin,
     find_run,
     get_start,
-    list_renamed_runs,
     parse_run,
 )
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, ApiContext
@@ -189,7 +188,6 @@ class LogPageEndpoints:
         """Return the node and the start of each active run and of each run in the history, newest first."""
         rows = await self._context.list_runs(snapshot, job, node, MAX_RUNS)
         runs: list[tuple[str | None, LiveRun | RunRecord]] = [(row.node, row) for row in rows if row.key.run_id]
-        runs += ((row.node, row) for row in list_renamed_runs(snapshot, job, node))
         runs += get_job_runs(snapshot, job, node).running
         # A run that ends between two requests must keep its place.
         runs.sort(key=lambda pair: get_start(pair[1]))

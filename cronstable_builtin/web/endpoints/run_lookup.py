@@ -37,15 +37,6 @@ def _list_runs_to_repair(snapshot: HostSnapshot, job: Job) -> list[RunRecord]:
     return [row for row in rows if row.key.run_id]
 
 
-def list_renamed_runs(snapshot: HostSnapshot, job: Job, node: str | None) -> list[RunRecord]:
-    """Return the runs that are to repair and ran under a former name of the job.
-
-    The job's history may lack them, because a node before 2.8 shares such rows only with the audit.
-    """
-    renamed = (row for row in _list_runs_to_repair(snapshot, job) if row.former_name)
-    return [row for row in renamed if node in (None, row.node or snapshot.node_name)]
-
-
 def is_run_of_other_job(host: Host, snapshot: HostSnapshot, run: str, job: str) -> bool:
     """Return True if ``run`` is known to belong to a job other than ``job``."""
     sources = (snapshot.live, snapshot.history)
@@ -65,8 +56,6 @@ async def find_newest_run(snapshot: HostSnapshot, job: Job, node: str | None) ->
     Stored logs outlast a history that is only in memory.
     """
     newest = _find_newest_row(get_job_runs(snapshot, job, node), snapshot)
-    if not newest and (renamed := list_renamed_runs(snapshot, job, node)):
-        newest = max(renamed, key=get_start).key.run_id
     if newest or node is not None or snapshot.run_logs is None:
         return newest, None
     async with aclosing(snapshot.run_logs.open_all(job.name, ())) as stored:

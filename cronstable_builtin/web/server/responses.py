@@ -74,7 +74,7 @@ def respond_error(status: int, reason: str, fields: RefusalJson | None = None) -
     """Return an error response with the body ``{"error": reason}``, followed by ``fields``."""
     headers = {"WWW-Authenticate": 'Bearer realm="cronstable"'} if status == 401 else None
     body = ErrorJson(error=reason, **(fields or RefusalJson()))
-    body.setdefault("code", Code.OTHER)  # A client takes an error without a code for that of an older node.
+    body.setdefault("code", Code.OTHER)
     return web.Response(status=status, body=dumps(body), content_type="application/json", headers=headers)
 
 

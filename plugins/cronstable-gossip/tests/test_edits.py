@@ -51,7 +51,7 @@ def test_a_leader_that_stays_different_is_replaced_after_five_seconds_and_return
 
 
 def test_a_leader_that_has_not_heard_of_an_edit_is_waited_for(cluster):
-    """A node of an older release learns of an edit only from its next regular poll."""
+    """The leader learns of the edit only from its next regular poll."""
 
     async def scenario(c):
         await c.pause(3)

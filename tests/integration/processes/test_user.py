@@ -2,6 +2,7 @@
 
 import grp
 import json
+import marshal
 import os
 import pwd
 import subprocess
@@ -150,7 +151,7 @@ def test_the_helper_imports_nothing_once_it_is_the_jobs_user(tmp_path: Path) -> 
     # The job's user may not be able to read the standard library, and it imports on demand.
     plan = tmp_path / "plan"
     order = {"argv": ["echo", "switched"], "env": dict(os.environ), "cwd": "/", "uid": 1, "gid": 1, "groups": []}
-    plan.write_text(json.dumps(order))
+    plan.write_bytes(marshal.dumps(order))
     command = [sys.executable, "-I", "-S", "-c", NO_IMPORTS, exec_helper.__file__]
     with plan.open("rb") as file:
         done = subprocess.run(command, stdin=file, capture_output=True, text=True, timeout=60, check=False)

@@ -4,7 +4,6 @@ import anyio
 import pytest
 
 from cronstable.api import Actor, Resume, StartRun
-from cronstable_builtin.cluster_view.runs import self_description
 from cronstable_builtin.control.actions import records
 from tests.daemons import virtual
 from tests.scenarios.access.sites import CONTROL, SITES, GossipSite, StoreSite, job
@@ -221,10 +220,8 @@ async def test_a_peer_sends_a_long_list_in_pages_and_is_missed_while_it_is_down(
         assert (result.code, (await type_in(a, "actions --json")).code) == (3, 3)
 
 
-@pytest.mark.parametrize("version", ["2.9.0", "2.10.0", "2.16.1"])
 @virtual
-async def test_the_list_is_complete_beside_a_node_that_records_actions(monkeypatch, version):
-    monkeypatch.setattr(self_description, "__version__", version)
+async def test_the_list_has_the_actions_of_another_node():
     async with StoreSite(*JOBS, tokens=TOKENS).running() as site:
         a, b = await site.start_all()
         await b.do(Resume("billing"))
@@ -234,12 +231,7 @@ async def test_the_list_is_complete_beside_a_node_that_records_actions(monkeypat
 
 
 @virtual
-async def test_the_list_is_incomplete_beside_an_old_node_and_without_a_store(monkeypatch):
-    monkeypatch.setattr(self_description, "__version__", "2.6.0")
-    async with StoreSite(*JOBS, tokens=TOKENS).running() as site:
-        a, _ = await site.start_all()
-        await anyio.sleep(5)
-        assert (await site.list_actions(a, "ops"))[1] == ["b has version 2.6.0, which records no actions"]
+async def test_the_list_is_incomplete_without_a_store():
     async with StoreSite(*JOBS, tokens=TOKENS, state=None, election=None).running() as site:
         a = await site.start()
         await a.do(Resume("billing"))

@@ -1,11 +1,8 @@
 """Gossip nodes that each have a store of their own learn the runs of their peers again after a restart."""
 
-import json
-
 import anyio
 
 from tests.daemons import DUE, make_job, virtual
-from tests.gossip import GossipNode
 from tests.setups import GossipCluster
 from tests.terminal import fetch, type_in
 
@@ -26,23 +23,10 @@ async def test_a_run_that_ends_while_its_node_stops_outlasts_a_rolling_restart()
             assert [row.key.scheduled_at for row in node.get_runs("good").history] == [DUE]
 
 
-class NodeOf27(GossipNode):
-    """After a rename, it has no rows for its updates, and finds a run's output only under the old name."""
-
-    async def answer(self, body):
-        request = json.loads(body)
-        if request["type"] == "runs":
-            request["without"] = list(self.fleet.members)
-        if request["type"] == "output" and request["job"] != "old":
-            request["run"] = "unknown"
-        return await super().answer(json.dumps(request).encode())
-
-
 @virtual
-async def test_an_upgraded_follower_shows_the_log_of_a_failure_under_a_former_name():
+async def test_a_restarted_follower_shows_the_log_of_a_failure_under_a_former_name():
     job = {"command": "true", "schedule": NIGHTLY, "onMissed": "run-all", "concurrencyPolicy": "Queue"}
     async with GossipCluster(job | {"name": "old"}).running() as site:
-        site.node_class = NodeOf27
         site.failing.add("old")
         site.script = lambda process: setattr(process, "stderr", b"disk full\n")
         nodes = await site.start_all()
@@ -52,6 +36,5 @@ async def test_an_upgraded_follower_shows_the_log_of_a_failure_under_a_former_na
         await site.wait_until(10)
         follower = await site.restart(site.up["c"])
         await site.wait_until(25)
-        assert not follower.get_runs("new").history
         assert "disk full" in await fetch(follower, "/jobs/new/logs/page")
         assert "disk full" in await fetch(follower, "/jobs/new/logs/search?text=disk")

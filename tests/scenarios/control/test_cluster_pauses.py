@@ -6,6 +6,7 @@ import anyio
 import pytest
 
 from cronstable.api import Done, NoSuchJob, Pause, PauseJobs, Refused, Resume, ResumeJobs
+from cronstable.engine.gate.pauses import CHANGES_KEPT
 from cronstable.testing.clock import VirtualClock, until
 from tests.daemons import DUE, Fleet, Node, make_job, virtual
 from tests.scenarios.peers import Peer
@@ -174,7 +175,7 @@ async def test_a_full_book_refuses_to_confirm_but_takes_resumes():
 
 @pytest.mark.slow
 @virtual
-async def test_older_versions_find_a_pause_in_the_state_store_and_can_end_it():
+async def test_a_later_record_in_a_jobs_stream_ends_the_pause_of_a_pattern():
     async with make_fleet("job", "other", state="shared").running() as fleet:
         a, b = await start_all(fleet, "ab")
         await b.do(PauseJobs((), ("*",), HOUR))
@@ -184,6 +185,21 @@ async def test_older_versions_find_a_pause_in_the_state_store_and_can_end_it():
         await anyio.sleep(15)
         assert set(a.snapshot().paused) == {"other"}
         assert await list_started(fleet, 2) == {"job"}
+
+
+@virtual
+async def test_a_pause_of_two_jobs_outlasts_many_later_changes_for_other_jobs():
+    jobs = (make_job(name) for name in ("held-1", "held-2", "deployed-1", "deployed-2"))
+    async with Fleet(*jobs, state="local").running() as fleet:
+        node = await fleet.start()
+        await node.do(PauseJobs(("held-1", "held-2"), (), HOUR))
+        for _ in range(CHANGES_KEPT // 2 + 1):
+            await node.do(PauseJobs((), ("deployed-*",), HOUR))
+            await node.do(ResumeJobs((), ("deployed-*",)))
+        assert set(node.snapshot().paused) == {"held-1", "held-2"}
+        await node.stop()
+        node = await fleet.start(wait=5)
+        assert set(node.snapshot().paused) == {"held-1", "held-2"}
 
 
 @pytest.mark.slow

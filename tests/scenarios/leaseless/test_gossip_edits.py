@@ -210,7 +210,7 @@ async def test_an_occurrence_that_the_stopped_leader_has_skipped_stays_skipped()
 
 
 @virtual
-async def test_a_peer_of_an_older_release_delays_nothing_and_is_not_trusted_to_have_left_a_run():
+async def test_a_peer_that_refuses_messages_delays_nothing_and_is_not_trusted_to_have_left_a_run():
     jobs = make_jobs(0, 3)
     async with Gossip(*jobs).running() as world:
         a, b, c = await world.start_all()
@@ -289,8 +289,8 @@ async def test_a_leader_job_is_skipped_at_once_while_no_majority_is_up():
 
 
 @virtual
-async def test_what_an_older_release_ran_after_an_orderly_stop_is_not_started_again():
-    class Older(GossipNode):
+async def test_what_an_unannounced_daemon_ran_after_an_orderly_stop_is_not_started_again():
+    class Unannounced(GossipNode):
         def filter_sent(self, body):
             return b'{"type":"unknown"}' if b'"occurrences"' in body else body
 
@@ -301,7 +301,7 @@ async def test_what_an_older_release_ran_after_an_orderly_stop_is_not_started_ag
     async with Gossip(*jobs).running() as world:
         await world.start_all()
         await world.wait_until(-5)
-        world.node_class = Older
+        world.node_class = Unannounced
         await restart(world, "a", 1)
         await world.wait_until(1)
         world.node_class = GossipNode

@@ -27,7 +27,7 @@ def get_status(node, other):
 
 
 class MuteNode(GossipNode):
-    """While ``is_mute`` is set, it acts as if its plugin were from before 2.2, and had no exchange."""
+    """While ``is_mute`` is set, it neither sends nor answers messages."""
 
     is_mute = False
 

@@ -116,13 +116,15 @@ async def test_a_run_that_has_ended_unseen_does_not_cost_the_next_occurrence(eve
 
 
 @virtual
-async def test_a_stop_waits_for_the_run_if_a_peer_would_not_follow_it():
-    class OldNode(GossipNode):
+async def test_a_stop_waits_for_the_run_if_no_peer_answers():
+    class DeafNode(GossipNode):
         async def answer(self, body):
-            return (await super().answer(body)).replace(b',"adopts":true', b"")
+            if b'"fates"' in body:
+                raise ValueError("the message is malformed")
+            return await super().answer(body)
 
     world, _ = make_world(lasts=20)
-    world.node_class = OldNode
+    world.node_class = DeafNode
     async with world.running():
         a, _, _ = await world.start_all()
         await world.wait_until(3)

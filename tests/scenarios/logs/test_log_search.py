@@ -292,6 +292,6 @@ async def test_a_progress_bar_shows_its_latest_state_while_the_job_runs(source, 
 
 
 async def _check_plain_stream(node):
-    """A client of 2.4 stops reading when the stream is quiet, so it must not get the states."""
+    """A client that has not asked for the states of a line gets none."""
     texts, events = await node.stream()
     assert (texts, list(events)) == (["start", "done"], ["run", "end"])

@@ -90,14 +90,14 @@ async def test_a_failing_reload_is_told_once_even_if_notify_has_no_address(notif
 
 @virtual
 async def test_a_notifier_that_fails_on_a_problem_still_hears_of_leaders():
-    class OldNode(Guide.node_class):
+    class FailingNode(Guide.node_class):
         async def send(self, message):
             if isinstance(message, HealthChange):
                 raise AttributeError("job")
             await super().send(message)
 
     site = Guide(NIGHTLY, notify=REPORT)
-    site.node_class = OldNode
+    site.node_class = FailingNode
     async with site.running():
         node = await site.start(wait=20)
         await node.reload(NIGHTLY | {"schedule": "nonsense"})

@@ -157,7 +157,7 @@ def _find_last_decision(ledger: Ledger, now: Instant, others: Iterable[tuple[flo
 
 
 def summarise(state: ClaimState, now: Instant) -> KnownSince:
-    """Return the job set and the time of its last change, for a header. Older versions catch up nothing before it."""
+    """Return the job set and the time of its last change, for a header."""
     logged, known = state.ledger.known, state.known
     if known is None:
         return logged

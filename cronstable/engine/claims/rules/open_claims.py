@@ -81,7 +81,7 @@ def apply_record(before: Mapping[str, OpenClaim], number: int, record: Record) -
     """Return the open claims after record ``number``, by run id."""
     head, changes = record.head, record.changes
     if changes is None:
-        # The writer is an older version. It logs no ends, so a missing end proves nothing.
+        # An older version has stored this record. It logged no ends, so a missing end proves nothing.
         return {}
     claims = _apply_flags(before, changes)
     for index, run in enumerate(sorted(changes.carried), len(record.starts)):

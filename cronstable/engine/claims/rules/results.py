@@ -23,9 +23,9 @@ RECENT_RESULTS: Final = 32
 _NOT_SKIPS: Final = (Reason.STARTED_UNCLAIMED, Reason.CLAIMED_NOT_STARTED)
 """The reasons of logged skips whose occurrence may have run."""
 _MISSED: Final = len(OUTCOME_ORDER)
-"""The number of a second entry for a skip that counts as missed. Release 2.2 ignores it."""
+"""The number of a second entry for a skip that counts as missed."""
 _NOTHING_TO_DO: Final = _MISSED + 1
-"""The number of a second entry for a run that had nothing to do. Release 2.9 ignores it."""
+"""The number of a second entry for a run that had nothing to do."""
 
 
 class OccurrenceResult(Struct, frozen=True):

@@ -17,7 +17,7 @@ class PauseStreams(Struct, frozen=True, kw_only=True):
     """The stream of the latest pause set, in a store of one node. Its other streams lack the changes of other nodes."""
     job_prefix: str
     copies_groups: bool
-    """Whether a change for several jobs also goes to each job's stream. Older releases look for a pause there."""
+    """Whether a change for several jobs also goes to each job's stream, where other jobs' changes cannot evict it."""
 
     def name_own(self, job: str) -> str:
         """Return the name of a job's own stream."""
@@ -28,4 +28,3 @@ PAUSES: Final = PauseStreams(
     noun="pause", groups="pauses", whole_set="pause-set", job_prefix="paused", copies_groups=True
 )
 MUTES: Final = PauseStreams(noun="mute", groups="mutes", whole_set="mute-set", job_prefix="muted", copies_groups=False)
-"""A node of 2.9 reads none of these streams, so it cannot take a mute for a pause."""

@@ -32,7 +32,7 @@ class PauseInterval(Struct, frozen=True):
 
 
 def make_change_id(token: str, *, layer: str = "", is_protected: bool = False) -> str:
-    """Return the id of a change. It holds what an older node would drop as a field when it passes the change on."""
+    """Return the id of a change. The layer and the protection are stored and sent only as a part of it."""
     key = f"{token}[{layer}]" if layer else token
     return key + PROTECTED_MARK if is_protected else key
 
@@ -61,7 +61,7 @@ class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
 
     @property
     def layer(self) -> str:
-        """If set, the change replaces only a job's pause in this layer. A node of release 2.8 ignores that."""
+        """If set, the change replaces only a job's pause in this layer."""
         after_token = self.id.partition("[")[2]
         return after_token.rpartition("]")[0]
 

@@ -61,7 +61,7 @@ class Boot(Struct, frozen=True):
 class Marker(Struct, frozen=True):
     """A record, written at wall time ``at``, that the job with this ``digest`` ran on ``host`` during ``boot``.
 
-    An edit changes the digest, so a marker with another digest counts too. Release 2.8 still requires an equal one.
+    An edit changes the digest, so a marker with another digest counts too.
     ``survived``: the previous daemon started the run, and it was still running.
     """
 

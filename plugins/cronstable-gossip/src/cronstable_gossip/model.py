@@ -30,7 +30,7 @@ class Member(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True):
-    """The state that a node publishes at ``GET /peer``. A field that an older version omits is None or empty.
+    """The state that a node publishes at ``GET /peer``. A field that a peer omits is None or empty.
 
     ``mutual_agreeing``: the peers in mutual agreement with it. ``quorate_vouched``: nodes it knows to have quorum.
     ``waiting_for``: unreachable nodes that may still be leading. ``summaries``: run summaries by job, for display.

@@ -280,7 +280,7 @@ def _extract_body(response: Response) -> bytes:
 
 
 def _build_response(request: web.BaseRequest, body: bytes) -> web.Response:
-    """Return a JSON response with a Content-Length. Nodes of version 2.0.0 reject chunked responses."""
+    """Return a JSON response that is compressed if it is long and the caller accepts that."""
     headers = {"Content-Type": "application/json"}
     if len(body) >= MIN_GZIP_BYTES and "gzip" in request.headers.get("Accept-Encoding", ""):
         body = gzip.compress(body, 1, mtime=0)

@@ -24,7 +24,7 @@ class Reply(Struct, frozen=True):
 class Caller(Struct, frozen=True):
     """The sender of a ``GET /peer``: the ETag it has cached and its instance id, if it sent them.
 
-    ``is_follower``: it says that it is neither the leader nor a candidate. Older nodes send no ``job_set_id``.
+    ``is_follower``: it says that it is neither the leader nor a candidate.
     """
 
     etag: str | None

@@ -51,6 +51,6 @@ class Origin:
         """Return True if the holder of ``fence`` has last seen other tables."""
         with suppress(StoreUnavailable):
             for stored, present in await self._database.read(_READ, fence=fence):
-                # A leader of an older release leaves the key of an earlier term.
+                # The key is from an earlier term if that holder wrote none, as releases up to 2.7 did not.
                 return bool(stored.startswith(b"%d " % fence) and stored != present)
         return False

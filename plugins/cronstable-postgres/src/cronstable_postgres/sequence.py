@@ -1,7 +1,7 @@
 """Finds and corrects a sequence that is behind the records, as after logical replication or a partial restore.
 
-An append keeps its stream in order without this. A node of 2.8 relies on the sequence alone, and so does a stream that
-is emptied and then filled again.
+An append keeps its stream in order without this. A stream that is emptied and then filled again relies on the sequence
+alone.
 """
 
 import math

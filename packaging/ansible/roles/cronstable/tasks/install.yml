@@ -1,15 +1,12 @@
 ---
-# This is first, because apt runs needrestart. A checkout of 2.9 or older lacks the file.
+# This is first, because apt runs needrestart.
 - name: Exempt the service from needrestart
-  vars:
-    cronstable_exemption: "{{ cronstable_checkout | expanduser | realpath }}/packaging/needrestart/cronstable.conf"
   ansible.builtin.copy:
-    src: "{{ cronstable_exemption }}"
+    src: "{{ cronstable_checkout | expanduser | realpath }}/packaging/needrestart/cronstable.conf"
     dest: /etc/needrestart/conf.d/
     mode: "0644"
     directory_mode: "0755"
     force: false
-  when: cronstable_exemption is file
 
 - name: Install what a bare Debian lacks
   ansible.builtin.apt:

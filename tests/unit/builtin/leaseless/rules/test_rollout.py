@@ -19,7 +19,7 @@ B, C = Uptime("b", 1), Uptime("c", 2)
         pytest.param([Uptime("a", 3, 999)], Uptime("a", 1002), True, id="restarted in order"),
         pytest.param([Uptime("a", 3)], Uptime("a", 1002), False, id="restarted after a kill"),
         pytest.param([], Uptime("a", 1002), False, id="its former process is unknown"),
-        pytest.param([Uptime("a", 3, 900)], Uptime("a", 1002), False, id="an older release may have run since"),
+        pytest.param([Uptime("a", 3, 900)], Uptime("a", 1002), False, id="an unannounced daemon may have run since"),
         pytest.param([Uptime("a", 3, 990), Uptime("a", 1001)], Uptime("a", 1002), False, id="killed in between"),
         pytest.param([Uptime("a", 3)], Uptime("a", 990), True, id="killed before it was due"),
     ],

@@ -18,7 +18,7 @@ def pin(*nodes):
 
 def make_peer(node, jobs, *, elects=True):
     duties = Plan(node, jobs, elects=elects).duties
-    return Peer(node, True, duties.as_leader, duties.as_follower, ())
+    return Peer(node, True, duties.as_leader, duties.as_follower)
 
 
 @pytest.mark.parametrize(
@@ -47,11 +47,10 @@ def test_without_an_election_only_jobs_for_other_nodes_count():
     assert not Plan("b", [pin("a")], elects=False).find_stopped([make_peer("a", [EXPORT], elects=False)], Lead())
 
 
-def test_of_an_older_node_only_the_jobs_that_it_lacks_count():
-    plan = Plan("b", [EXPORT, make_job("backup")], elects=True)
-    old = [Peer("a", True, None, None, ("export",))]
-    assert list(plan.find_stopped(old, A_LEADS)) == ["export"]
-    assert not plan.find_stopped(old, Lead(frozenset("b")))
+def test_a_peer_that_has_not_shared_its_duties_yet_stops_no_job():
+    plan = Plan("b", [EXPORT], elects=True)
+    peers = [Peer("a", True, None, None)]
+    assert (plan.find_stopped(peers, A_LEADS), plan.list_unfit(peers, A_LEADS)) == ({}, [])
 
 
 def test_one_job_among_thousands_is_found():

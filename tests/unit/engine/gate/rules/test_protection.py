@@ -62,6 +62,5 @@ def test_a_pause_for_all_jobs_leaves_the_other_pauses_of_a_job(story, paused, pr
 @pytest.mark.parametrize("is_protected", [False, True])
 @pytest.mark.parametrize("layer", ["", ALL_JOBS_LAYER, "by [web]", "by x-protected", "by ]-protected"])
 def test_the_id_alone_has_the_layer_and_the_protection(layer, is_protected):
-    """A node of 2.8 passes on only the fields that it knows."""
     change = PauseChange(make_change_id("0a1b2c", layer=layer, is_protected=is_protected), 1, 1)
     assert (change.layer, change.is_protected) == (layer, is_protected)

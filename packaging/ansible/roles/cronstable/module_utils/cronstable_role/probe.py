@@ -32,7 +32,7 @@ class Facts(TypedDict):
 def describe(folder: str) -> Facts:
     from cronstable.cli.loading import load_once
     from cronstable.config import format_findings
-    from cronstable_builtin.audit.rules.undone import list_counted
+    from cronstable.engine.state.rules.versions import list_counted
 
     result = load_once(folder)
     if (config := result.config) is None:
@@ -78,7 +78,6 @@ def _check_web(web: Mapping[str, Any]) -> Iterator[str]:
             yield f"web.tls: {tls['cert']} and {tls['key']} cannot be used: {error.strerror}; {remedy}"
     has_limits = any("jobs" in token or "userHeader" in token for token in web.get("authTokens") or ())
     if has_limits and not (os.environ.get("CRONSTABLE_TOKEN") or os.environ.get("CRONSTABLE_TOKEN_FILE")):
-        # A release that has accepted those keys has this function.
         from cronstable_builtin.remote.client import NodeError
         from cronstable_builtin.remote.node_options import find_local_token
 
