@@ -110,6 +110,7 @@ lazy from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
 lazy from cronstable.model.policies import ClusterPolicy as ClusterPolicy
 lazy from cronstable.model.policies import ConcurrencyPolicy as ConcurrencyPolicy
 lazy from cronstable.model.policies import FailsWhen as FailsWhen
+lazy from cronstable.model.policies import OnMissed as OnMissed
 lazy from cronstable.model.printable import is_printable as is_printable
 lazy from cronstable.model.printable import strip_controls as strip_controls
 lazy from cronstable.model.redaction import is_secret_variable as is_secret_variable
@@ -165,6 +166,7 @@ lazy from cronstable.plugin.contract.commands import UnmuteJobs as UnmuteJobs
 lazy from cronstable.plugin.contract.election import Adjustable as Adjustable
 lazy from cronstable.plugin.contract.election import Election as Election
 lazy from cronstable.plugin.contract.election import ElectionContext as ElectionContext
+lazy from cronstable.plugin.contract.election import LeaseField as LeaseField
 lazy from cronstable.plugin.contract.election import Observable as Observable
 lazy from cronstable.plugin.contract.election import RebootLedger as RebootLedger
 lazy from cronstable.plugin.contract.election import Refreshable as Refreshable
@@ -199,6 +201,7 @@ lazy from cronstable.plugin.contract.notifier import HasPagers as HasPagers
 lazy from cronstable.plugin.contract.notifier import HasReceivers as HasReceivers
 lazy from cronstable.plugin.contract.notifier import HasSendTimeout as HasSendTimeout
 lazy from cronstable.plugin.contract.notifier import HealthChange as HealthChange
+lazy from cronstable.plugin.contract.notifier import HealthEvent as HealthEvent
 lazy from cronstable.plugin.contract.notifier import LeaderChange as LeaderChange
 lazy from cronstable.plugin.contract.notifier import Message as Message
 lazy from cronstable.plugin.contract.notifier import Notifier as Notifier

@@ -49,14 +49,12 @@ from cronstable.election.seen_writes import HasSeenWrites
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.cluster_view import ClusterView, LeaseView
 from cronstable.model.lease import Grant, HeldTerm, Holder, Observation, Seen, StoreUnavailable, Vacant
-from cronstable.plugin.contract.election import ElectionContext
+from cronstable.plugin.contract.election import ElectionContext, LeaseField
 from cronstable.plugin.contract.lease_store import ClaimLog, Claims, LeaseStore, RebootMarks, SupportsClose
 from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import Capability
 from cronstable.system.connection import redact_urls
 lazy from cronstable.plugin.contract.host import Host
-
-type LeaseField = tuple[str, str | int | None]
 
 SHORTEST_WAIT: Seconds = 0.001
 """Minimum seconds to sleep, which prevents a busy loop."""

@@ -5,9 +5,9 @@ from collections.abc import Callable, Sequence
 import anyio
 
 from cronstable.election.cas.store import CasStore
-from cronstable.election.lease_backend import LeaseBackend, LeaseField
+from cronstable.election.lease_backend import LeaseBackend
 from cronstable.model.lease import StoreUnavailable
-from cronstable.plugin.contract.election import ElectionContext
+from cronstable.plugin.contract.election import ElectionContext, LeaseField
 from cronstable.plugin.descriptors import Capability
 
 

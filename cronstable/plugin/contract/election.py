@@ -11,6 +11,9 @@ from cronstable.model.job import Json
 from cronstable.plugin.contract.system import Started
 lazy from cronstable.plugin.contract.host import Host
 
+LeaseField = tuple[str, str | int | None]
+"""The name and the value of a backend's own field in the view of its lease, such as ``("path", path)``."""
+
 
 @dataclass(frozen=True, slots=True)
 class ElectionContext:
