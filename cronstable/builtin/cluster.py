@@ -35,7 +35,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "default": False,
                 "description": "Elect a leader. If false, nodes only compare job sets. A lease backend always elects.",
             },
-            # A default would be filled into the section, which a released backend may parse strictly.
+            # A default would be filled into the section, which a backend may parse strictly.
             "cluster.neverLead": {
                 "type": "boolean",
                 "description": "This node never leads, and runs only its `EveryNode` jobs. It needs a lease backend. "

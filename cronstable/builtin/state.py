@@ -53,7 +53,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "description": "How long a `concurrencyScope: cluster` slot stays taken after its holder dies.",
                 "examples": [30],
             },
-            # A default would be filled into the section, which a released store may parse strictly.
+            # A default would be filled into the section, which a store may parse strictly.
             "state.catchUpWindow": {
                 "type": "number",
                 "format": "seconds",

@@ -29,8 +29,7 @@ class Task(Enum):
 class Subcommand(NamedTuple):
     """A built-in subcommand. ``target`` names its click command as ``module:attribute``.
 
-    ``--help`` lists the commands of a task in the order of ``place``. A command that was added after 2.0 is
-    ``replaceable``: a third-party plugin may already use its name, so that plugin's command takes precedence.
+    ``--help`` lists the commands of a task in the order of ``place``.
     With ``ends_by_sigint``, Ctrl-C ends the process by that signal. A shell leaves a loop only then.
     """
 
@@ -38,7 +37,6 @@ class Subcommand(NamedTuple):
     place: int
     help: str
     target: str
-    replaceable: bool = False
     ends_by_sigint: bool = False
 
 
@@ -55,7 +53,6 @@ _LOCAL_COMMANDS: Final = {
         9,
         "move imported lines out of cron, or back",
         "cronstable.cli.crontab_import.switch:switch_command",
-        replaceable=True,
     ),
     "explain": Subcommand(
         Task.WRITE, 3, "explain a cron expression in plain words", "cronstable.cli.schedule_tools:explain_command"
@@ -68,7 +65,6 @@ _LOCAL_COMMANDS: Final = {
         7,
         "send a sample through each reporter",
         "cronstable.cli.alert_test.command:alert_test_command",
-        replaceable=True,
     ),
     "state": Subcommand(
         Task.OPERATE,

@@ -36,12 +36,10 @@ def invoke(name: str, arguments: Sequence[str]) -> int:
 
 def _find_and_run(name: str, arguments: Sequence[str]) -> int:
     builtin = list_commands()
-    if name in builtin and not builtin[name].replaceable:
+    if name in builtin:
         return _run(pkgutil.resolve_name(builtin[name].target), name, arguments)
 
     plugins = load_plugins(os.environ)
-    if name in builtin and name not in plugins.cli_commands:
-        return _run(pkgutil.resolve_name(builtin[name].target), name, arguments)
     if name not in plugins.cli_commands:
         hint = plugins.explain_missing("command", name)
         if hint is None and name == "validate":

@@ -80,11 +80,9 @@ def select_store(state: Section, chosen: str, plugins: Plugins) -> Selection:
     return _select(plugins.state_stores[chosen].descriptor, _omit(state, foreign), problems)
 
 
-def read_never_lead(cluster: Json, overridden: Collection[str]) -> bool:
-    """Return the value of ``neverLead`` in a ``cluster`` section, or False if a plugin has taken the key."""
-    if hints.NEVER_LEAD in overridden or not isinstance(cluster, dict):
-        return False
-    return cluster.get("neverLead") is True
+def read_never_lead(cluster: Json) -> bool:
+    """Return the value of ``neverLead`` in a ``cluster`` section."""
+    return isinstance(cluster, dict) and cluster.get("neverLead") is True
 
 
 def parse_cluster(
@@ -93,7 +91,6 @@ def parse_cluster(
     schema: JsonSchema,
     hostname: str,
     services: Collection[str],
-    overridden: Collection[str] = (),
 ) -> ClusterConfig:
     """Parse a valid ``cluster`` section. ``services`` names its keys that configure services.
 
@@ -116,14 +113,12 @@ def parse_cluster(
         settings=settings,
         section=section,
         service_sections=service_sections,
-        never_leads=read_never_lead(section, overridden),
+        never_leads=read_never_lead(section),
     )
 
 
-def parse_state(
-    state: Section, backend: StateStoreBackend, schema: JsonSchema, overridden: Collection[str] = ()
-) -> StateConfig:
-    """Parse a valid ``state`` section. ``overridden`` has the built-in keys that a plugin has taken.
+def parse_state(state: Section, backend: StateStoreBackend, schema: JsonSchema) -> StateConfig:
+    """Parse a valid ``state`` section.
 
     Raises ``InvalidSettings`` with paths relative to the store's own section, or to ``state`` if it has no schema.
     """
@@ -132,9 +127,6 @@ def parse_state(
     settings = own if isinstance(own, dict) else {}
     runs = int(_get_number(section, "maxRunsPerJob", 1000))
     grace = _get_number(section, "gcGraceSeconds", 604_800)
-    window = _get_number(section, "catchUpWindow", DEFAULT_CATCH_UP_WINDOW)
-    if "state.catchUpWindow" in overridden:
-        window = 0.0  # The key is a plugin's, so nothing could turn the window off.
     return StateConfig(
         backend=backend,
         settings=backend.parse(settings) if backend.parse is not None else settings,
@@ -144,7 +136,7 @@ def parse_state(
         gc_grace=grace if grace > 0 else None,
         max_ops_per_second=_get_number(section, "maxOpsPerSecond", 0),
         slot_ttl=_get_number(section, "slotTtlSeconds", 30),
-        catch_up_window=window,
+        catch_up_window=_get_number(section, "catchUpWindow", DEFAULT_CATCH_UP_WINDOW),
     )
 
 
@@ -214,9 +206,9 @@ def _report_gossip_keys(gossip_keys: list[str], chosen: str) -> Problem:
     )
 
 
-def check_never_lead(cluster: Json, backend: ElectionBackend, overridden: Collection[str]) -> Iterator[Problem]:
+def check_never_lead(cluster: Json, backend: ElectionBackend) -> Iterator[Problem]:
     """Refuse ``neverLead`` on a backend without a lease. Its nodes agree on the leader by a rule of their own."""
-    if read_never_lead(cluster, overridden) and Capability.LEASE not in backend.capabilities:
+    if read_never_lead(cluster) and Capability.LEASE not in backend.capabilities:
         message = f"`neverLead` does not work with `backend: {backend.name}`, which can elect any member"
         yield Problem(("cluster", "neverLead"), message, hint="remove it, or use a backend with a lease")
 

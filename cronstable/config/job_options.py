@@ -30,6 +30,8 @@ from cronstable.plugin.manager import Plugins
 from cronstable.system.text_files import read_leniently
 lazy from cronstable.config.validation.params import check_declarations
 
+DROPPABLE_LISTS: Final = ("except", "tags")
+"""The job keys whose inherited list ``[]`` drops."""
 _FIELD_BY_KEY: Final = {name: key.field for name, key in JOB_KEYS.items() if key.field is not None}
 _THRESHOLDS: Final = ("maxTimeSinceSuccessSeconds", "lateAfterSeconds", "maxRuntimeSeconds", "minRuntimeSeconds")
 
@@ -91,11 +93,6 @@ class OptionsBuilder(Struct):
     _secret_problems: dict[str, Problem | None] = field(default_factory=dict)
     _local: tzinfo | None = None
 
-    @property
-    def droppable_lists(self) -> list[str]:
-        """The job keys whose inherited list ``[]`` drops. A plugin that owns such a key keeps the usual merge."""
-        return [name for name in ("except", "tags") if f"jobs[].{name}" not in self.plugins.overridden]
-
     def is_used(self, key: str) -> bool:
         """Return True if a job has this key of a plugin, itself or from its defaults."""
         return any(key in raw for raw, _ in self._raw_cache.values())
@@ -111,23 +108,12 @@ class OptionsBuilder(Struct):
         key = defaults.key + digest(keys)
         if key not in self._cache:
             merged = deep_merge(defaults.merged, keys) if defaults.merged else keys
-            for name in self.droppable_lists:
+            for name in DROPPABLE_LISTS:
                 if keys.get(name) == []:
                     # Other lists add to the inherited one. An empty list can only mean to drop it.
                     merged = {**merged, name: []}
-            self._cache[key] = self._prepare(self._tie_to_server(merged))
+            self._cache[key] = self._prepare(_tie_to_server(merged))
         return self._cache[key]
-
-    def _tie_to_server(self, merged: Mapping[str, Json]) -> Mapping[str, Json]:
-        """Give an imported ``EveryNode`` job its server as ``onNodes``, unless it has that key."""
-        origin = merged.get("importedFrom")
-        if not isinstance(origin, dict) or not origin.get("host"):
-            return merged
-        if "onNodes" in merged or merged.get("clusterPolicy") != ClusterPolicy.EVERY_NODE:
-            return merged
-        if not {"jobs[].importedFrom", "jobs[].onNodes"}.isdisjoint(self.plugins.overridden):
-            return merged
-        return {**merged, "onNodes": [origin["host"]]}
 
     def _prepare(self, merged: Mapping[str, Json]) -> JobSettings:
         fields: dict[str, object] = {_FIELD_BY_KEY[key]: value for key, value in merged.items() if key in _FIELD_BY_KEY}
@@ -139,7 +125,7 @@ class OptionsBuilder(Struct):
             fields["hides_params_by_name"] = not backend.durable  # A durable runner can keep no parameter secret.
             fields.setdefault("capture_stdout", backend.capture_stdout)
             merged = {**merged, name: _drop_defaults(backend.schema, merged[name])}
-            if not has_exit_codes(backend) and "jobs[].skipExitCodes" not in self.plugins.overridden:
+            if not has_exit_codes(backend):
                 merged.pop("skipExitCodes", None)  # It is refused in the job, and ignored if it comes from `defaults`.
         fields["is_stdout_implied"] = "captureStdout" not in merged and not fields.get("capture_stdout")
         if "concurrencyPolicy" in merged:
@@ -148,7 +134,7 @@ class OptionsBuilder(Struct):
             fields["cluster_policy"] = ClusterPolicy(str(merged["clusterPolicy"]))
         fails_when = merged.get("failsWhen")
         if isinstance(fails_when, dict):
-            fields["fails_when"] = _read_fails_when(fails_when, self.plugins.overridden)
+            fields["fails_when"] = _read_fails_when(fails_when)
         environment = merged.get("environment")
         entries = []
         if isinstance(environment, list):
@@ -160,17 +146,9 @@ class OptionsBuilder(Struct):
             fields["working_directory"] = self._expand_home(directory)
         raw, problems = self._share_raw({k: v for k, v in merged.items() if k not in _FIELD_BY_KEY})
         fields["raw"] = raw
-        overridden = self._find_overridden(raw)
-        if overridden:
-            fields["overridden"] = overridden
         options = JobOptions(**fields)  # type: ignore[arg-type]  # the schema has checked each of them
         zone, unknown = self._find_zone(options)
         return JobSettings(options, zone, (*unknown, *self._check(options), *self._check_variables(entries), *problems))
-
-    def _find_overridden(self, raw: Mapping[str, Json]) -> frozenset[str]:
-        """Return the keys in or below those of ``raw`` that a plugin has taken, such as ``alert.groupInterval``."""
-        taken = [path.removeprefix("jobs[].") for path in self.plugins.overridden if path.startswith("jobs[].")]
-        return frozenset(key for key in taken if key.partition(".")[0] in raw)
 
     def _share_raw(self, keys: dict[str, Json]) -> tuple[Mapping[str, Json], tuple[Problem, ...]]:
         """Return a shared read-only view of the keys that have no ``JobOptions`` field, and their problems."""
@@ -191,7 +169,7 @@ class OptionsBuilder(Struct):
             key = provided.descriptor.key
             if key in keys and (rule := self.job_rule.get_child(key)) is not None:
                 yield from check_observer(provided, keys[key], rule, self.environ, self.watched)
-        alert = None if "jobs[].alert" in self.plugins.overridden else keys.get("alert")
+        alert = keys.get("alert")
         if isinstance(alert, dict) and alert.get("enabled") is not False and not alert.get("report"):
             hint = "add `report` with a reporter such as `mail`"
             yield Problem(("alert",), "has no reporter, so alerts are only logged", Severity.ADVISORY, hint=hint)
@@ -284,6 +262,16 @@ class OptionsBuilder(Struct):
         return [Problem(("env_file",), f"env_file {path}, {remark}", Severity.ADVISORY) for remark in remarks]
 
 
+def _tie_to_server(merged: Mapping[str, Json]) -> Mapping[str, Json]:
+    """Give an imported ``EveryNode`` job its server as ``onNodes``, unless it has that key."""
+    origin = merged.get("importedFrom")
+    if not isinstance(origin, dict) or not origin.get("host"):
+        return merged
+    if "onNodes" in merged or merged.get("clusterPolicy") != ClusterPolicy.EVERY_NODE:
+        return merged
+    return {**merged, "onNodes": [origin["host"]]}
+
+
 def _guess_user(options: JobOptions) -> str | int | None:
     """Return the job's user. If that key is lost to a typo, a directory such as ``~ann`` still names the user."""
     directory = options.working_directory or ""
@@ -292,9 +280,9 @@ def _guess_user(options: JobOptions) -> str | int | None:
     return directory[1:].partition("/")[0] or None
 
 
-def _read_fails_when(section: Mapping[str, Any], overridden: frozenset[str]) -> FailsWhen:
+def _read_fails_when(section: Mapping[str, Any]) -> FailsWhen:
     flags = {name: bool(section[key]) for key, name in FAILS_WHEN_FIELDS.items() if key in section}
-    texts = None if "jobs[].failsWhen.outputContains" in overridden else section.get("outputContains")
+    texts = section.get("outputContains")
     return FailsWhen(**flags, output_contains=tuple(texts or ()), retries_stderr=flags.get("produces_stderr", False))
 
 

@@ -10,7 +10,7 @@ from msgspec import Struct, field
 
 from cronstable.config.calendars import Calendars, FreeDays
 from cronstable.config.document import Map, Seq, YamlDocument
-from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
+from cronstable.config.job_options import DROPPABLE_LISTS, FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.leader_jobs import excuse_on_follower, follows_leader, is_unrunnable
 from cronstable.config.merge import Layer, deep_merge, locate, locate_variable
 from cronstable.config.model import Findings
@@ -164,7 +164,7 @@ class JobCollector(Struct):
             if invalid_keys:
                 usable = {key: value for key, value in job.items() if key not in invalid_keys}
             own = {key: value for key, value in usable.items() if key not in _IDENTITY}
-            for key in self.options.droppable_lists:
+            for key in DROPPABLE_LISTS:
                 listed = own.get(key)
                 if isinstance(listed, Seq) and listed.at == UNWRITTEN:
                     del own[key]  # All its lines are commented out. Only `[]` drops the inherited list.

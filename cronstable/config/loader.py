@@ -193,8 +193,8 @@ class _Loader(Struct):
             job_name_variables=self._job_name_variables,
             file_keys=self._file_keys,
             empty_files=self._empty_files,
-            min_nodes=read_min_nodes(self.top.sections.get("notify", {}), self.plugins),
-            min_problem_duration=read_min_duration(self.top.sections.get("notify", {}), self.plugins),
+            min_nodes=read_min_nodes(self.top.sections.get("notify", {})),
+            min_problem_duration=read_min_duration(self.top.sections.get("notify", {})),
             gaps=tuple(list_gaps(self.job_set, self.top.unset, self.top.guessed)),
             shared_reporters=get_reporters(self.job_set.shared.merged.get("alert")),
             faults=tuple(self.findings.faults),
@@ -256,7 +256,7 @@ class _Loader(Struct):
             jobs = self.job_set.by_name.values()
             for problem in no_effect.check_notify(root.keys["notify"], jobs, self.top.names, self.plugins):
                 self.job_set.report_once(root, problem)
-            for problem in check_min_nodes(root.keys["notify"], self.top.cluster, documents, self.plugins):
+            for problem in check_min_nodes(root.keys["notify"], self.top.cluster, documents):
                 self.job_set.report_once(root, problem)
 
     def _watch_accounts(self) -> None:
@@ -331,7 +331,7 @@ class _Loader(Struct):
         """Build the jobs and sections of all checked files."""
         self.job_set.shared = self._find_shared_defaults()
         clusters = (file.root.get("cluster") for file in self._files if isinstance(file, _CheckedFile))
-        self.job_set.never_leads = any(read_never_lead(each, self.plugins.overridden) for each in clusters)
+        self.job_set.never_leads = any(read_never_lead(each) for each in clusters)
         # A job can inherit an unset variable from a later file, and must get no error about that value.
         for file in self._files:
             if isinstance(file, _CheckedFile):
@@ -372,7 +372,7 @@ class _Loader(Struct):
         for included in self._includes[source.path]:
             self._file_keys[source.path] |= self._file_keys[included]
         self.top.load(source, root, checked, file.selections)
-        if self.top.has_calendars and isinstance(section := root.get(CALENDARS), dict):
+        if isinstance(section := root.get(CALENDARS), dict):
             unusable = [*checked.invalid_paths, *(problem.path for problem in file.unset)]
             self.calendars.add_file(source.document, section, unusable)
         invalid = (_excuse_if_disabled(problem, root, defaults) for problem in file.invalid)
@@ -391,7 +391,7 @@ class _Loader(Struct):
         raise LoadAborted
 
     def _explain(self, problem: Problem, root: Map) -> Problem:
-        problem = add_plugin_hint(problem, self.plugins, self.validator.composed, has_calendars=self.top.has_calendars)
+        problem = add_plugin_hint(problem, self.plugins, self.validator.composed)
         return name_plugin_user(problem, _list_jobs(root))
 
     def _expand_typed(self, source: Source) -> TypedVariables:

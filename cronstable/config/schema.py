@@ -109,10 +109,10 @@ def compose(plugins: Plugins) -> ComposedSchema:
         if key != "jobs":
             properties[key] = _render(key, part, conflicts)
     defaults_sections = ["defaults"]
-    if SHARED_DEFAULTS in properties and SHARED_DEFAULTS not in plugins.overridden:
+    if SHARED_DEFAULTS in properties:
         properties[SHARED_DEFAULTS] = properties["defaults"] | properties[SHARED_DEFAULTS]
         defaults_sections.append(SHARED_DEFAULTS)
-    if "calendars" in properties and "calendars" not in plugins.overridden:
+    if "calendars" in properties:
         sources = {name: source.descriptor.schema for name, source in plugins.calendar_sources.items()}
         calendar = {**properties["calendars"]["additionalProperties"], "properties": sources}
         properties["calendars"]["additionalProperties"] = calendar

@@ -29,7 +29,7 @@ from cronstable.plugin.hints import REQUIRED_PLUGINS
 from cronstable.plugin.manager import PluginInfo, Plugins
 lazy from cronstable.config.validation.required_plugins import check_required_plugins
 
-_NOT_SECTIONS: Final = frozenset({"jobs", "defaults", "include"})
+_NOT_SECTIONS: Final = frozenset({"jobs", "defaults", "include", CALENDARS})
 
 
 def report_in_file(
@@ -60,11 +60,6 @@ class SectionLoader(Struct):
     unparsed_cluster: ClusterConfig | None = None  # offline, if the backend has refused an unset variable
 
     @property
-    def has_calendars(self) -> bool:
-        """False if the key ``calendars`` is not the host's."""
-        return CALENDARS in self.validator.rule.props and CALENDARS not in self.plugins.overridden
-
-    @property
     def names(self) -> set[str]:
         """The top-level sections in force. The default store counts as ``state``."""
         return set(self.documents) if self.state is None else {*self.documents, "state"}
@@ -93,9 +88,9 @@ class SectionLoader(Struct):
         """Add the sections of a file that has been validated and interpolated."""
         schemas = self.validator.schema["properties"]
         for key, value in root.items():
-            if key in _NOT_SECTIONS or key not in schemas or (key == CALENDARS and self.has_calendars):
+            if key in _NOT_SECTIONS or key not in schemas:
                 continue
-            if key == REQUIRED_PLUGINS and key not in self.plugins.overridden:
+            if key == REQUIRED_PLUGINS:
                 self._check_required_plugins(source, value)
                 continue
             first = self.documents.setdefault(key, source.document)
@@ -110,7 +105,7 @@ class SectionLoader(Struct):
             selection = selections.get(key)
             if isinstance(value, dict) and selection is not None and isinstance(selection.backend, ElectionBackend):
                 self._report(source, backends.check_election_mode(value, selection.backend))
-                self._report(source, backends.check_never_lead(value, selection.backend, self.plugins.overridden))
+                self._report(source, backends.check_never_lead(value, selection.backend))
             if not isinstance(value, dict) or any(path[:1] == (key,) for path in checked.invalid_paths):
                 continue
             problems = self._check_section(key, value)
@@ -135,7 +130,7 @@ class SectionLoader(Struct):
         schema = self.validator.schema["properties"]["state"]
         # Another plugin may have replaced the store, and need other keys.
         with suppress(InvalidSettings):
-            state = backends.parse_state({"path": path}, provided.descriptor, schema, self.plugins.overridden)
+            state = backends.parse_state({"path": path}, provided.descriptor, schema)
             self.state = structs.replace(state, is_default=True)
 
     def _check_section(self, key: str, section: dict[str, Json]) -> list[Problem]:
@@ -153,14 +148,13 @@ class SectionLoader(Struct):
         schema = self.validator.schema["properties"]["cluster"]
         paths = (service.descriptor.section for service in self.plugins.services.values())
         services = {path.removeprefix("cluster.") for path in paths if path.startswith("cluster.")}
-        taken = self.plugins.overridden
         try:
-            self.cluster = backends.parse_cluster(section, backend, schema, self.hostname, services, taken)
+            self.cluster = backends.parse_cluster(section, backend, schema, self.hostname, services)
         except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
             owner = self.plugins.election_backends[backend.name].plugin
             self._report_invalid(source, ("cluster", backend.name), error, owner)
             unparsed = replace(backend, parse=None)
-            self.unparsed_cluster = backends.parse_cluster(section, unparsed, schema, self.hostname, services, taken)
+            self.unparsed_cluster = backends.parse_cluster(section, unparsed, schema, self.hostname, services)
             return
         for key, value in self.cluster.service_sections.items():
             if isinstance(value, Mapping):
@@ -183,7 +177,7 @@ class SectionLoader(Struct):
     def _load_state(self, source: Source, section: dict[str, Json], backend: StateStoreBackend) -> None:
         try:
             schema = self.validator.schema["properties"]["state"]
-            self.state = backends.parse_state(section, backend, schema, self.plugins.overridden)
+            self.state = backends.parse_state(section, backend, schema)
         except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
             owner = self.plugins.state_stores[backend.name].plugin
             prefix = ("state",) if backend.schema is None else ("state", backend.name)

@@ -21,7 +21,6 @@ class ReloadCause(StrEnum):
 
 BEGINNINGS: Final[Mapping[str, str]] = {
     ReloadCause.NOT_STARTED: "the daemon does not start: ",
-    # The nodes and the commands of 2.9 look for these words.
     ReloadCause.PARTLY_USABLE: "only a part of the configuration can be used: ",
     ReloadCause.ALSO_IN_CRON: "cron runs imported jobs too: ",
 }

@@ -39,7 +39,6 @@ class JobOptions:
 
     Durations are in seconds. ``raw`` holds the validated keys that have no field here, under their YAML names. Secrets
     in it are still references, such as ``{"fromEnvVar": ...}``. ``from_crontab``: the job is a line of a crontab.
-    ``overridden``: the built-in keys whose names an installed plugin owns. Their values in ``raw`` are that plugin's.
     ``rule_keys``: the settings of the job's admission rules, for the job-set ID and the job's definition.
     ``secret_files``: the name and the file of each variable that comes ``fromFile``. ``environment`` has the others.
     ``is_stdout_implied``: the job has no ``captureStdout``, so ``capture_stdout`` is true only with a log store.
@@ -47,7 +46,7 @@ class JobOptions:
     ``has_other_user``: ``user`` names another user than the daemon's own.
     ``hides_params_by_name``: a parameter whose name suggests a secret is one. A runner may rule that out.
 
-    The properties read ``raw``. They return the key's default if it is missing there or overridden.
+    The properties read ``raw``. They return the key's default if it is missing there.
     """
 
     enabled: bool = JOB_KEYS["enabled"].default
@@ -72,7 +71,6 @@ class JobOptions:
     timezone: str | None = None
     raw: Mapping[str, Json] = field(default_factory=lambda: MappingProxyType({}))
     from_crontab: bool = False
-    overridden: frozenset[str] = frozenset()
     rule_keys: Mapping[str, Json] = field(default_factory=lambda: _NO_KEYS)
     secret_files: tuple[tuple[str, str], ...] = ()
     is_stdout_implied: bool = field(default=False, compare=False, repr=False)
@@ -151,7 +149,7 @@ class JobOptions:
     @property
     def inherits_environment(self) -> bool:
         """True if the job gets all variables of the daemon. By default, a job of another user does not."""
-        if "inheritEnvironment" not in self.raw or "inheritEnvironment" in self.overridden:
+        if "inheritEnvironment" not in self.raw:
             return not self.has_other_user
         return bool(self.raw["inheritEnvironment"])
 
@@ -226,7 +224,7 @@ class JobOptions:
         return {name: param.get("default", "") for name, param in self.params.items()} | dict(given)
 
     def _read(self, key: str) -> Any:
-        return self.raw[key] if key in self.raw and key not in self.overridden else JOB_KEYS[key].default
+        return self.raw[key] if key in self.raw else JOB_KEYS[key].default
 
     @staticmethod
     def build_schemas() -> dict[str, Mapping[str, Any]]:
@@ -236,7 +234,7 @@ class JobOptions:
 
 def has_on_paused(options: JobOptions) -> bool:
     """Return True if the job writes ``onPaused``."""
-    return "onPaused" in options.raw and "onPaused" not in options.overridden
+    return "onPaused" in options.raw
 
 
 def has_masked_param(options: JobOptions, values: Iterable[tuple[str, str]]) -> bool:
@@ -259,9 +257,7 @@ def reads_stdout(options: JobOptions) -> bool:
 
 def get_alert_policy(options: JobOptions) -> AlertPolicy | None:
     """Return the settings of ``alert``, or None if the job sends no alerts."""
-    if not options.has_alert:
-        return None
-    return read_alert_policy(options.raw["alert"], may_group="alert.groupInterval" not in options.overridden)
+    return read_alert_policy(options.raw.get("alert"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,7 +38,6 @@ class JobKey(Struct, frozen=True):
 
     ``schema`` is None if a built-in plugin supplies it. ``field`` names the field of ``JobOptions`` that holds the
     value. Without one, the value is in ``raw``. ``needs_state``: only the default works without a state store.
-    ``overridable``: a plugin that provides a key of this name keeps it. Set this for every key that is new after 2.0.
     """
 
     name: str
@@ -47,7 +46,6 @@ class JobKey(Struct, frozen=True):
     default: Any = None
     field: str | None = None
     needs_state: bool = False
-    overridable: bool = False
 
     def build_schema(self) -> _Schema:
         """Return the key's schema. If the schema has the entry ``default``, it gets the key's default."""
@@ -139,23 +137,20 @@ _IDENTITY: Final = (
             items={"type": "string"},
             maxItems=MAX_ITEMS,
         ),
-        overridable=True,
     ),
     JobKey(
         "atEachStart",
         InId.NEVER,
         _flag("Run `@reboot` at each start of the daemon. With `state`, the default is once per boot."),
         default=False,
-        overridable=True,
     ),
     JobKey("http", InId.SPECIAL),
-    JobKey("params", InId.SPECIAL, overridable=True),
+    JobKey("params", InId.SPECIAL),
     JobKey(
         "description",
         InId.NEVER,
         _text("What the job is for, as plain text. The dashboard shows it.", "Copies the database to the vault."),
         "",
-        overridable=True,
     ),
     JobKey(
         "tags",
@@ -166,7 +161,6 @@ _IDENTITY: Final = (
             ["billing", "nightly"],
             items=_TAG,
         ),
-        overridable=True,
     ),
     JobKey(
         "importedFrom",
@@ -180,7 +174,6 @@ _IDENTITY: Final = (
             crontabChecksum=_text("Shows whether the crontab has changed since the import.", "5d41402abc4b2a76"),
             lineChecksum=_text("Identifies the job's line in the crontab.", "7c211433f0207159"),
         ),
-        overridable=True,
     ),
 )
 
@@ -255,7 +248,6 @@ _BASICS: Final = (
             "`PATH`. The default is false if `user` names another user than the daemon's.",
         },
         default=True,
-        overridable=True,
     ),
     JobKey(
         "workingDirectory",
@@ -413,14 +405,12 @@ _RUNS: Final = (
         InId.UNLESS_DEFAULT,
         _exit_codes("Exit codes that count like 0. The other conditions of `failsWhen` still apply.", [24]),
         default=[],
-        overridable=True,
     ),
     JobKey(
         "skipExitCodes",
         InId.UNLESS_DEFAULT,
         _exit_codes("Exit codes with which a run says that it had nothing to do. It counts as skipped.", [99]),
         default=[],
-        overridable=True,
     ),
     JobKey(
         "onFailure.retry",
@@ -452,7 +442,6 @@ _RUNS: Final = (
             ["skip", "repair"],
         ),
         default="skip",
-        overridable=True,
     ),
     JobKey(
         "startingDeadlineSeconds",
@@ -500,16 +489,15 @@ _MONITORING: Final = (
         InId.NEVER,
         _flag("If true, `onSuccess` sends only stdout, with its first line as the subject. No output sends nothing."),
         default=False,
-        overridable=True,
     ),
     JobKey("onLate", InId.NEVER),
     JobKey("sla", InId.NEVER),
-    JobKey("alert", InId.NEVER, overridable=True),
+    JobKey("alert", InId.NEVER),
     JobKey("statsd", InId.ALWAYS),
     JobKey("monitor", InId.NEVER),
     JobKey("monitorResources", InId.NEVER, default=False),
-    JobKey("memoryLimit", InId.UNLESS_DEFAULT, overridable=True),
-    JobKey("onNodes", InId.UNLESS_DEFAULT, overridable=True),
+    JobKey("memoryLimit", InId.UNLESS_DEFAULT),
+    JobKey("onNodes", InId.UNLESS_DEFAULT),
 )
 
 JOB_KEYS: Final[Mapping[str, JobKey]] = MappingProxyType(

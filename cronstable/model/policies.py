@@ -184,7 +184,7 @@ MISS_INTERVAL: Final[Seconds] = 600.0
 """The ``groupInterval`` of misses, unless the key is written. One outage costs many jobs a run."""
 
 
-def read_alert_policy(section: object, *, may_group: bool = True) -> AlertPolicy | None:
+def read_alert_policy(section: object) -> AlertPolicy | None:
     """Read a job's ``alert`` section. Return None if alerts are off."""
     if not isinstance(section, dict) or section.get("enabled") is False:
         return None
@@ -193,7 +193,7 @@ def read_alert_policy(section: object, *, may_group: bool = True) -> AlertPolicy
         section.get("repeatAfter", 86_400.0),
         section.get("onMissed", True),
         int(section.get("afterFailures", 1)),
-        group_interval=section.get("groupInterval", 0.0) if may_group else 0.0,
-        miss_interval=section.get("groupInterval", MISS_INTERVAL) if may_group else 0.0,
+        group_interval=section.get("groupInterval", 0.0),
+        miss_interval=section.get("groupInterval", MISS_INTERVAL),
         equates_misses=section.get("onMissed", False),
     )

@@ -25,7 +25,7 @@ MAX_BACKFILL: Final = 1000
 """The most occurrences in a suggested backfill. The next audit suggests the rest."""
 CHECK_FIRST: Final = "it may have run, so check that first"
 FORCE_RISK: Final = "--force can do the work twice, so paste it only once"
-"""Two parts of a ``Repair.note``. ``audit`` finds them by their text, also in the answer of an older node."""
+"""Two parts of a ``Repair.note``. ``audit`` finds them by their text, because the answer has no code for them."""
 
 
 @dataclass(frozen=True, slots=True)

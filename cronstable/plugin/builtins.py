@@ -22,13 +22,56 @@ BUILTIN_MODULES: tuple[str, ...] = (
     "cronstable_builtin.web",
     "cronstable_builtin.cron_lines",
 )
-"""Module names in loading order. A built-in plugin wins a name conflict, except for ``hints.OVERRIDABLE_KEYS``."""
+"""Module names in loading order."""
 
 BUILTIN_PARTS = {"cronstable.builtin.jobs": "cronstable_builtin.http"}
 """The module that adds further hooks to a plugin. Both are listed and disabled as one plugin."""
 
 BUILTIN_COMMANDS = ("cronstable_builtin.remote", "cronstable_builtin.simulator", "cronstable_builtin.trial")
 """The plugins that add subcommands, each in a table ``COMMANDS``. They have no hooks, and cannot be disabled."""
+
+COMMAND_NAMES = frozenset(
+    {
+        "actions",
+        "audit",
+        "backfill",
+        "calendar",
+        "cancel",
+        "completion",
+        "diff",
+        "dismiss",
+        "drain",
+        "duplicates",
+        "explain",
+        "health",
+        "import",
+        "import crontab",
+        "init",
+        "list",
+        "logs",
+        "mute",
+        "next",
+        "pause",
+        "plugins",
+        "pressure",
+        "rerun",
+        "resume",
+        "run",
+        "runs",
+        "schema",
+        "simulate",
+        "state",
+        "status",
+        "suggest",
+        "switch",
+        "test-alert",
+        "try",
+        "undrain",
+        "unmute",
+        "why",
+    }
+)
+"""The names of all built-in commands, which no plugin can have. A test compares them with ``cli/registry.py``."""
 
 FEATURES: tuple[str, ...] = (
     "cronstable_builtin.cluster_view.feature:ClusterViewFeature",

@@ -1,145 +1,110 @@
-"""Decides which plugin keeps a name or a configuration key that several plugins provide.
+"""Leaves one provider for each name and each configuration key.
 
-This project's plugins give up what was free in an earlier release. ``hints.py`` lists those names and keys. Any other
-conflict makes the installed plugins in it unusable.
+This project's plugins keep theirs, and another plugin with the same one cannot be used. If neither of two providers is
+this project's, both cannot be used. The result does not depend on the loading order.
 """
 
-from collections.abc import Iterable
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from cronstable.cron.phrases import join_words
 from cronstable.plugin import hints
-from cronstable.plugin.descriptors import (
-    ConfigFragment,
-    Descriptor,
-    JsonSchema,
-    LogStoreBackend,
-    RuleProvider,
-    RunnerBackend,
-)
+from cronstable.plugin.builtins import COMMAND_NAMES
+from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.loaded import FeatureName, LoadedPlugin, identify_feature
-from cronstable.plugin.validate import list_key_paths
+from cronstable.plugin.validate import map_key_schemas
 
-KEY = "configuration key"
+KEY: Final = "configuration key"
 """The ``kind`` that identifies a configuration key in messages and lookups."""
 
 
-def resolve_conflicts(loaded: list[LoadedPlugin]) -> frozenset[str]:
-    """Leave one provider for each name and key. Return the built-in keys that third-party plugins have taken."""
-    overridden = _withdraw_overridden(loaded)
-    _withdraw_yielding_names(loaded)
-    _withdraw_yielding_keys(loaded)
-    _refuse_duplicates(loaded)
-    return overridden
-
-
-def _list_descriptors(plugins: Iterable[LoadedPlugin]) -> list[Descriptor]:
-    return [item for entry in plugins for item in entry.descriptors]
-
-
-def _has_path_below(key: str, paths: Iterable[str]) -> bool:
-    return any(path.startswith((f"{key}.", f"{key}[]")) for path in paths)
-
-
-def _withdraw_overridden(loaded: list[LoadedPlugin]) -> frozenset[str]:
-    """Remove each overridable built-in feature whose key or name a third-party plugin provides. Return those keys."""
+def resolve_conflicts(loaded: Sequence[LoadedPlugin]) -> None:
+    """Set the error of each plugin that cannot keep one of its names or keys."""
     usable = [entry for entry in loaded if entry.usable]
-    others = _list_descriptors(entry for entry in usable if not entry.plugin.builtin)
-    names = set(map(identify_feature, others))
-    paths = [path for item in others for path in list_key_paths(item)]
-    taken = hints.OVERRIDABLE_KEYS.intersection(paths)
-    taken |= {key for key in hints.OVERRIDABLE_FROM_BELOW if _has_path_below(key, paths)}
-    for entry in filter(lambda entry: entry.plugin.builtin, loaded):
-        kept: list[Descriptor] = []
-        for item in entry.descriptors:
-            if isinstance(item, ConfigFragment):
-                kept.append(_omit_keys(item, taken))
-                continue
-            overridable = hints.OVERRIDABLE_KEYS.intersection(list_key_paths(item))
-            feature = identify_feature(item)
-            may_lose_name = overridable or feature in hints.OVERRIDABLE_NAMES
-            is_overridden = overridable & taken or (may_lose_name and feature in names)
-            if not is_overridden:
-                kept.append(item)
-        entry.descriptors = kept
-    return taken
+    own = [entry for entry in usable if _is_own(entry)]
+    others = [entry for entry in usable if not _is_own(entry)]
+    _refuse_duplicates(own)
+    _refuse_duplicates(others)
+    if not others:
+        return
+    own_names = _OwnNames([entry for entry in own if entry.usable])
+    for entry in others:
+        # This error replaces that of a duplicate, because the new name ends both conflicts.
+        entry.error = own_names.explain_conflicts(entry) or entry.error
 
 
-def _withdraw_yielding_names(loaded: list[LoadedPlugin]) -> None:
-    """Remove each feature in ``hints.YIELDING_NAMES`` from its first-party plugin if another plugin provides it."""
-    usable = [entry for entry in loaded if entry.usable]
-    for kind, name in hints.YIELDING_NAMES:
-        feature = FeatureName(kind, name)
-        claimants = [entry for entry in usable if _provides(entry, feature)]
-        for entry in claimants:
-            if len(claimants) > 1 and entry.plugin.distribution == hints.PROVIDERS[feature]:
-                entry.descriptors = [item for item in entry.descriptors if identify_feature(item) != feature]
+def _is_own(entry: LoadedPlugin) -> bool:
+    return entry.plugin.distribution in hints.FIRST_PARTY
 
 
-def _provides(entry: LoadedPlugin, feature: FeatureName) -> bool:
-    # A store without a schema declares its keys in a fragment, and may use ``state.NAME`` under another name.
-    key = f"state.{feature.name}" if feature.kind == hints.STATE_STORE else None
-    return any(identify_feature(item) == feature or key in list_key_paths(item) for item in entry.descriptors)
+def _list_names(entry: LoadedPlugin) -> Iterator[FeatureName]:
+    """Yield each feature and each configuration key of a plugin."""
+    for descriptor in entry.descriptors:
+        yield identify_feature(descriptor)
+        for path in map_key_schemas(descriptor):
+            yield FeatureName(KEY, path)
 
 
-def _withdraw_yielding_keys(loaded: list[LoadedPlugin]) -> None:
-    """Remove each of ``hints.YIELDING_KEYS`` from its first-party plugin if another provides it or a key below it."""
-    usable = [entry for entry in loaded if entry.usable]
-    for key in hints.YIELDING_KEYS:
-        others = _list_descriptors(entry for entry in usable if entry.plugin.distribution != hints.PATHS[key])
-        paths = [path for item in others for path in list_key_paths(item)]
-        if key in paths or _has_path_below(key, paths):
-            for entry in loaded:
-                if entry.plugin.distribution == hints.PATHS[key]:
-                    _withdraw_key(entry, key)
+class _OwnNames:
+    """The names and keys of this project's plugins, each with its distribution."""
+
+    def __init__(self, plugins: Sequence[LoadedPlugin]) -> None:
+        self._owners = {FeatureName(hints.COMMAND, name): "cronstable" for name in COMMAND_NAMES}
+        self._schemas: dict[str, JsonSchema] = {}
+        for entry in plugins:
+            self._owners |= dict.fromkeys(_list_names(entry), entry.plugin.distribution)
+            for descriptor in entry.descriptors:
+                self._schemas |= map_key_schemas(descriptor)
+
+    def explain_conflicts(self, entry: LoadedPlugin) -> str | None:
+        """Say what another plugin must rename, or return None if it has none of these names."""
+        conflicts = []
+        for feature in dict.fromkeys(_list_names(entry)):
+            owner = self._find_owner(feature)
+            if owner is not None:
+                conflicts.append(f"the {feature.kind} {feature.name!r} belongs to {owner}")
+        if not conflicts:
+            return None
+        subject = "it" if len(conflicts) == 1 else "each"
+        remedy = f"in the plugin, give {subject} a name that begins with {entry.plugin.name!r}"
+        return "; ".join([*conflicts, remedy])
+
+    def _find_owner(self, feature: FeatureName) -> str | None:
+        if feature in self._owners or feature.kind != KEY:
+            return self._owners.get(feature)
+        for section, schema in self._schemas.items():
+            is_below = feature.name.startswith((f"{section}.", f"{section}[]"))
+            if is_below and not _has_room(section, schema, feature.name):
+                return self._owners[FeatureName(KEY, section)]
+        return None
 
 
-def _withdraw_key(entry: LoadedPlugin, key: str) -> None:
-    """Take a key from a plugin. A runner or a log store has only that one key, so it is removed whole."""
-    kept = []
-    for item in entry.descriptors:
-        needs_key = isinstance(item, RunnerBackend | LogStoreBackend) and key in list_key_paths(item)
-        if not needs_key:
-            kept.append(_omit_keys(item, frozenset({key})))
-    entry.descriptors = kept
+def _has_room(section: str, schema: JsonSchema, path: str) -> bool:
+    """Return True if a plugin can add ``path``, which lies below a section with this schema."""
+    if section == hints.SHARED_DEFAULTS:
+        return False  # Its keys are those of a job.
+    below = path.removeprefix(section)
+    has_fixed_keys = schema.get("additionalProperties") is False
+    if not has_fixed_keys or below.startswith("[]"):
+        return False  # The value is a scalar or a list, or the user chooses its keys.
+    key = below.split(".")[1].removesuffix("[]")
+    return key not in schema.get("properties", {})
 
 
-def _omit_keys(item: Descriptor, keys: frozenset[str]) -> Descriptor:
-    if isinstance(item, ConfigFragment):
-        schemas = {key: _omit_properties(key, part, keys) for key, part in item.schemas.items() if key not in keys}
-        return replace(item, schemas=schemas, not_in_defaults=item.not_in_defaults - keys)
-    if isinstance(item, RuleProvider):
-        return replace(item, keys=item.keys - keys, schedule_key="" if item.schedule_key in keys else item.schedule_key)
-    return item
+def _refuse_duplicates(plugins: Sequence[LoadedPlugin]) -> None:
+    """Set the error of each installed plugin with a name or key that these plugins provide more than once."""
+    providers: dict[FeatureName, list[str]] = {}
+    for entry in plugins:
+        for feature in _list_names(entry):
+            providers.setdefault(feature, []).append(str(entry.plugin))
+    for entry in plugins:
+        duplicates = [feature for feature in dict.fromkeys(_list_names(entry)) if len(providers[feature]) > 1]
+        if duplicates and not entry.plugin.builtin:
+            conflicts = [_describe_duplicate(feature, providers[feature]) for feature in duplicates]
+            entry.error = "; ".join([*conflicts, "only one plugin can provide it"])
 
 
-def _omit_properties(path: str, schema: JsonSchema, keys: frozenset[str]) -> JsonSchema:
-    """Return the schema of the section at ``path`` without the properties whose paths are in ``keys``."""
-    if "properties" not in schema:
-        return schema
-    kept = {name: part for name, part in schema["properties"].items() if f"{path}.{name}" not in keys}
-    return {**schema, "properties": kept}
-
-
-def _refuse_duplicates(loaded: list[LoadedPlugin]) -> None:
-    """Mark third-party plugins as broken if another plugin provides the same name or key.
-
-    All providers are collected first, so that the result does not depend on the loading order.
-    """
-    claims: dict[tuple[str, str], list[LoadedPlugin]] = {}
-    for entry in filter(lambda entry: entry.usable, loaded):
-        for descriptor in entry.descriptors:
-            claims.setdefault(identify_feature(descriptor), []).append(entry)
-            for path in list_key_paths(descriptor):
-                claims.setdefault((KEY, path), []).append(entry)
-    errors: dict[int, list[str]] = {}
-    for (kind, name), claimants in claims.items():
-        if len(claimants) > 1:
-            providers = join_words(dict.fromkeys(str(entry.plugin) for entry in claimants))
-            twice = " twice" if len({id(entry) for entry in claimants}) == 1 else ""
-            for entry in claimants:
-                if not entry.plugin.builtin or twice:
-                    errors.setdefault(id(entry), []).append(f"{kind} {name!r} is provided by {providers}{twice}")
-    for entry in loaded:
-        if id(entry) in errors:
-            entry.error = "; ".join(dict.fromkeys(errors[id(entry)])) + "; only one plugin can provide it"
+def _describe_duplicate(feature: FeatureName, providers: Sequence[str]) -> str:
+    distinct = list(dict.fromkeys(providers))
+    twice = " twice" if len(distinct) == 1 else ""
+    return f"{feature.kind} {feature.name!r} is provided by {join_words(distinct)}{twice}"

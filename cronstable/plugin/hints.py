@@ -7,12 +7,11 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.model.job_keys import JOB_KEYS
-
 ELECTION_BACKEND: Final = "election backend"
 STATE_STORE: Final = "state store"
 NOTIFIER: Final = "notifier"
 CALENDAR_SOURCE: Final = "calendar source"
+COMMAND: Final = "command"
 
 INSTALL_WITH: Final = "; install it with: "
 """The words before the command that installs a missing plugin."""
@@ -41,69 +40,19 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
         (NOTIFIER, "webhook"): _WEBHOOK,
         (NOTIFIER, "apprise"): _APPRISE,
         **{(CALENDAR_SOURCE, name): _CALENDARS for name in ("dates", "holidays", "ical")},
-        ("command", "certs"): _GOSSIP,
-        ("command", "once"): "cronstable-once",
-        ("command", "postgres"): "cronstable-postgres",
-        ("command", "import cronjob"): "cronstable-k8s",
-        ("command", "import celery-beat"): "cronstable-celery",
-        ("command", "import systemd"): "cronstable-systemd",
-        ("command", "import ofelia"): _DOCKER,
+        (COMMAND, "certs"): _GOSSIP,
+        (COMMAND, "once"): "cronstable-once",
+        (COMMAND, "postgres"): "cronstable-postgres",
+        (COMMAND, "import cronjob"): "cronstable-k8s",
+        (COMMAND, "import celery-beat"): "cronstable-celery",
+        (COMMAND, "import systemd"): "cronstable-systemd",
+        (COMMAND, "import ofelia"): _DOCKER,
     }
 )
 """The distribution that provides each (kind, name)."""
 
-YIELDING_NAMES: Final = frozenset(
-    {
-        (NOTIFIER, "apprise"),
-        (STATE_STORE, "redis"),
-        ("command", "import systemd"),
-        ("command", "import ofelia"),
-        ("command", "once"),
-    }
-)
-"""The entries of ``PROVIDERS`` that were free in an earlier release. Another plugin that provides one keeps it."""
-
-YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after", "jobs[].docker", "jobs[].ssh", "logs")
-"""The entries of ``PATHS`` that were free in an earlier release. A third-party plugin that provides one keeps it."""
-
 REQUIRED_PLUGINS: Final = "requiredPlugins"
 SHARED_DEFAULTS: Final = "sharedDefaults"
-NEVER_LEAD: Final = "cluster.neverLead"
-
-OVERRIDABLE_KEYS: Final = frozenset(
-    {
-        "heartbeat",
-        "calendars",
-        REQUIRED_PLUGINS,
-        SHARED_DEFAULTS,
-        NEVER_LEAD,
-        "notify.minDuration",
-        "notify.minNodes",
-        "state.catchUpWindow",
-        "jobs[].alert.groupInterval",
-        "jobs[].failsWhen.outputContains",
-        "jobs[].http",
-        *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable),
-    }
-)
-"""Built-in configuration keys that were free in version 2.0. A third-party plugin that provides one keeps it."""
-
-OVERRIDABLE_NAMES: Final = frozenset({(NOTIFIER, "mailto")})
-"""Built-in features without a key whose names were free in an earlier release. A third-party plugin keeps its own."""
-
-OVERRIDABLE_FROM_BELOW: Final = (
-    "calendars",
-    REQUIRED_PLUGINS,
-    SHARED_DEFAULTS,
-    NEVER_LEAD,
-    "notify.minDuration",
-    "notify.minNodes",
-    "state.catchUpWindow",
-    "jobs[].alert.groupInterval",
-    "jobs[].except",
-    "jobs[].tags",
-)
-"""A third-party plugin also keeps one of these if it provides only keys below it."""
 
 SCHEDULE_KEY: Final = "after"
 """The job key that takes the place of ``schedule``, once its plugin is installed."""
@@ -137,4 +86,4 @@ PATHS: Final[Mapping[str, str]] = MappingProxyType(
 """The distribution that owns each dotted key path."""
 
 FIRST_PARTY: Final = frozenset({"cronstable", *PROVIDERS.values(), *PATHS.values()})
-"""The distributions of this project."""
+"""The distributions of this project. Their plugins keep a name that another plugin provides too."""

@@ -32,7 +32,7 @@ YIELDS: Mapping[str, tuple[str, type[Descriptor]]] = MappingProxyType(
         "cronstable_notifiers": (hints.NOTIFIER, NotifierBackend),
         "cronstable_config_fragments": ("configuration fragment", ConfigFragment),
         "cronstable_services": ("service", ServiceProvider),
-        "cronstable_cli_commands": ("command", CliCommand),
+        "cronstable_cli_commands": (hints.COMMAND, CliCommand),
         "cronstable_runners": ("runner", RunnerBackend),
         "cronstable_run_observers": ("observer", ObserverProvider),
         "cronstable_calendar_sources": (hints.CALENDAR_SOURCE, CalendarSource),

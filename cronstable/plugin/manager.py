@@ -75,7 +75,6 @@ class Plugins(Struct, frozen=True):
     """The features of all usable plugins: built-in plugins first, then third-party plugins by name.
 
     ``unknown_disabled`` lists the names in CRONSTABLE_DISABLED_PLUGINS that match no plugin.
-    ``overridden`` holds the paths of the built-in keys that third-party plugins have taken.
     """
 
     election_backends: Mapping[str, Provided[ElectionBackend]]
@@ -90,7 +89,6 @@ class Plugins(Struct, frozen=True):
     runners: Mapping[str, Provided[RunnerBackend]] = msgspec.field(default_factory=dict)
     observers: Mapping[str, Provided[ObserverProvider]] = msgspec.field(default_factory=dict)
     calendar_sources: Mapping[str, Provided[CalendarSource]] = msgspec.field(default_factory=dict)
-    overridden: frozenset[str] = frozenset()
     rules: Mapping[str, Provided[RuleProvider]] = msgspec.field(default_factory=dict)
     log_stores: Mapping[str, Provided[LogStoreBackend]] = msgspec.field(default_factory=dict)
     job_validators: Validators = msgspec.field(default_factory=Validators)
@@ -160,10 +158,10 @@ def load_plugins(
     # Import third-party plugins last, so that their side effects cannot disturb the built-in ones.
     third_parties = discover(disabled, timer)
     loaded += [_load(catalogue, entry) for entry in third_parties]
-    overridden = resolve_conflicts(loaded)
+    resolve_conflicts(loaded)
     if environ.get(TRACE_VARIABLE, "0") not in ("", "0"):
         _trace(loaded, trace_to or sys.stderr)
-    return msgspec.structs.replace(_build_catalogue(loaded, disabled), overridden=overridden)
+    return _build_catalogue(loaded, disabled)
 
 
 def load_factory[T](target: str, provided: Provided[T]) -> Callable[..., object]:
@@ -260,10 +258,12 @@ def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[pl
 
 def _require_usable(hook: str, implementation: pluggy.HookImpl) -> None:
     function = implementation.function
-    is_wrapper = implementation.wrapper or implementation.hookwrapper
     argument = ARGUMENT_BY_HOOK.get(hook)
+    is_wrapper = implementation.wrapper or implementation.hookwrapper
     if is_wrapper and argument is None:
         raise PluginError(f"{hook} is a hook wrapper; only {join_words(ARGUMENT_BY_HOOK)} can be wrapped")
+    if implementation.hookwrapper:
+        raise PluginError(f"{hook} has hookwrapper=True; write wrapper=True, and return the results of its yield")
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         raise PluginError(f"{hook} is async; hooks are plain functions, called before there is an event loop")
     if argument is not None and not is_wrapper and argument not in implementation.argnames:

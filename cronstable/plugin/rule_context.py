@@ -14,7 +14,7 @@ class RuleContext(Protocol):
 
     @property
     def keys(self) -> frozenset[str]:
-        """The provider's ``keys``, without those that another plugin owns instead."""
+        """The provider's ``keys``."""
 
     @property
     def jobs(self) -> Mapping[str, Job]:

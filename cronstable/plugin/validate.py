@@ -112,21 +112,23 @@ def list_schemas(descriptor: Descriptor) -> Iterator[tuple[str, JsonSchema]]:
                 yield "its schema", descriptor.schema
 
 
-def list_key_paths(descriptor: Descriptor) -> tuple[str, ...]:
-    """Return the configuration keys that a descriptor owns."""
+def map_key_schemas(descriptor: Descriptor) -> Mapping[str, JsonSchema]:
+    """Return the schema of each configuration key that a descriptor owns, by its dotted path."""
     match descriptor:
         case ConfigFragment():
-            return tuple(descriptor.schemas)
+            return descriptor.schemas
         case ElectionBackend(name=name, schema=schema) if schema is not None:
-            return (f"cluster.{name}",)
+            return {f"cluster.{name}": schema}
+        case StateStoreBackend(name=name, schema=schema) if schema is not None:
+            return {f"state.{name}": schema}
         case RunnerBackend(name=name):
-            return (f"jobs[].{name}",)
+            return {f"jobs[].{name}": descriptor.schema}
         case ServiceProvider(section=section, schema=schema) if section and schema is not None:
-            return (section,)
+            return {section: schema}
         case LogStoreBackend(section=section):
-            return (section,)
+            return {section: descriptor.schema}
         case _:
-            return ()
+            return {}
 
 
 def _check_api(api: object) -> None:

@@ -36,10 +36,9 @@ class Validators:
         last = [(plugin, validator) for plugin, validator in validators if validator.trylast]
         others = [(plugin, validator) for plugin, validator in validators if not validator.trylast]
         for plugin, validator in (*reversed(others), *last):
-            is_wrapper = validator.wrapper or validator.hookwrapper
-            make_guard = _guard_wrapper if is_wrapper else _guard
+            make_guard = _guard_wrapper if validator.wrapper else _guard
             guard = make_guard(plugin, validator, ARGUMENT_BY_HOOK[hook])
-            mark = hookimpl(wrapper=is_wrapper, tryfirst=validator.tryfirst, trylast=validator.trylast)
+            mark = hookimpl(wrapper=validator.wrapper, tryfirst=validator.tryfirst, trylast=validator.trylast)
             manager.register(SimpleNamespace(check=mark(guard)))
         self._hook = manager.hook.check if validators else None
 
@@ -136,7 +135,7 @@ def _guard_wrapper(plugin: PluginInfo, wrapper: pluggy.HookImpl, argument: str) 
         if not failure:
             with blame.catch_failure(plugin, failure):
                 # The wrapper gets copies, because it may fail after it has changed them.
-                returned = _finish(steps, [list(result) for result in results], is_old_style=wrapper.hookwrapper)
+                returned = _finish(steps, [list(result) for result in results])
                 lists = ([each] if isinstance(each, Problem) else each for each in iterate_result(returned))
                 return [[blame.assign(plugin, problem) for problem in iterate_result(each)] for each in lists]
         return [*results, failure]
@@ -144,18 +143,15 @@ def _guard_wrapper(plugin: PluginInfo, wrapper: pluggy.HookImpl, argument: str) 
     return check
 
 
-def _finish(steps: Generator[object, object, object], results: _Results, *, is_old_style: bool) -> object:
+def _finish(steps: Generator[object, object, object], results: _Results) -> object:
     """Resume a wrapper at its ``yield``, and return the results that it passes on."""
-    outcome = pluggy.Result.from_call(lambda: results)
     try:
-        steps.send(outcome if is_old_style else results)
+        steps.send(results)
     except StopIteration as stop:
         returned = stop.value
     else:
         steps.close()
         raise PluginError("its wrapper has a second yield")
-    if is_old_style:
-        returned = outcome.get_result()
     if returned is None:
         raise PluginError("its wrapper gave None; it must pass the results on")
     return returned

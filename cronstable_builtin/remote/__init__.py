@@ -16,7 +16,6 @@ COMMANDS: Final = {
         2,
         "say which work of a period is not done, and how to repair it",
         "cronstable_builtin.remote.history.audit:audit_command",
-        replaceable=True,
     ),
     "runs": Subcommand(
         Task.SEE, 3, "list the recent runs of a job, or of all", "cronstable_builtin.remote.history.runs:runs_command"
@@ -41,7 +40,6 @@ COMMANDS: Final = {
         8,
         "list who has done what, when and why",
         "cronstable_builtin.remote.history.actions:actions_command",
-        replaceable=True,
     ),
     "run": Subcommand(
         Task.WORK, 1, "start a job now, or run a past occurrence again", "cronstable_builtin.remote.run:run_command"
@@ -51,21 +49,18 @@ COMMANDS: Final = {
         2,
         "repeat a failed occurrence and the jobs that follow it",
         "cronstable_builtin.remote.repair.rerun:rerun_command",
-        replaceable=True,
     ),
     "backfill": Subcommand(
         Task.WORK,
         3,
         "run the occurrences of a range that have not succeeded",
         "cronstable_builtin.remote.repair.backfill:backfill_command",
-        replaceable=True,
     ),
     "dismiss": Subcommand(
         Task.WORK,
         4,
         "give up occurrences that are not done",
         "cronstable_builtin.remote.repair.dismiss:dismiss_command",
-        replaceable=True,
     ),
     "cancel": Subcommand(
         Task.WORK, 5, "cancel the active runs of a job", "cronstable_builtin.remote.cancel:cancel_command"
@@ -79,14 +74,12 @@ COMMANDS: Final = {
         8,
         "hold back the alerts of jobs for a while",
         "cronstable_builtin.remote.mute:mute_command",
-        replaceable=True,
     ),
     "unmute": Subcommand(
         Task.WORK,
         9,
         "end a mute, and tell what still fails",
         "cronstable_builtin.remote.mute:unmute_command",
-        replaceable=True,
     ),
     "diff": Subcommand(
         Task.WRITE, 4, "compare a node's jobs with a configuration", "cronstable_builtin.remote.diff:diff_command"
@@ -96,21 +89,18 @@ COMMANDS: Final = {
         1,
         "check that a node is ready, for probes and scripts",
         "cronstable_builtin.remote.health:health_command",
-        replaceable=True,
     ),
     "drain": Subcommand(
         Task.OPERATE,
         2,
         "make a node hand over and stop leading",
         "cronstable_builtin.remote.control:drain_command",
-        replaceable=True,
     ),
     "undrain": Subcommand(
         Task.OPERATE,
         3,
         "let a drained node lead again",
         "cronstable_builtin.remote.control:undrain_command",
-        replaceable=True,
     ),
     "calendar": Subcommand(
         Task.PLAN, 1, "export a node's upcoming runs as a calendar", "cronstable_builtin.remote.plan:calendar_command"

@@ -34,7 +34,7 @@ class MemoryLimit(Struct, frozen=True):
 def parse_limit(job: Job) -> MemoryLimit | None:
     """Return the limit of a command. ``G`` and ``GiB`` are powers of 1024, and ``GB`` is a power of 1000."""
     value = job.options.raw.get("memoryLimit")
-    applies = value is not None and job.runner is None and "memoryLimit" not in job.options.overridden
+    applies = value is not None and job.runner is None
     match = re.fullmatch(SIZE_PATTERN, str(value)) if applies else None
     if match is None:
         return None

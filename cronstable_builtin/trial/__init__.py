@@ -14,7 +14,6 @@ COMMANDS: Final = {
         8,
         "run a job once on this machine, without a daemon",
         "cronstable_builtin.trial.command:try_command",
-        replaceable=True,
         ends_by_sigint=True,
     ),
 }

@@ -134,8 +134,7 @@ class Trial:
             return None
 
         runner = await self._factories.create(job.runner, job.runner_settings)
-        if not isinstance(runner, HttpRunner):
-            return None  # A plugin owns the key.
+        assert isinstance(runner, HttpRunner)
         remote = await self._remote.prepare_start(self._request)
         return await runner.preview(remote.request.to_start_request())
 

@@ -108,7 +108,7 @@ def list_destinations(
 def _list_report_blocks(jobs: Sequence[Job], notify: Section) -> Iterator[tuple[str, Job | None, Section]]:
     for key in _JOB_KEYS:
         for job in jobs:
-            hook = job.options.raw.get(key) if key != "alert" or job.options.has_alert else None
+            hook = job.options.raw.get(key)
             if isinstance(hook, Mapping) and hook.get("enabled") is not False:
                 yield key, job, _get_reporters(hook)
     if _list_node_events(notify):

@@ -1,7 +1,7 @@
 """Turns a crontab into jobs that have cron's time zone and working directory.
 
-Without ``LIKE_CRON``, a job differs from that of ``LIKE_CRON=0`` only where its times do. So the other jobs have the
-digests and the stored versions that they had in release 2.10. ``LIKE_CRON=1`` writes the zone and the home into all.
+Without ``LIKE_CRON``, a job differs from that of ``LIKE_CRON=0`` only where its times do. So the other jobs keep the
+digests and the versions that release 2.10 has stored. ``LIKE_CRON=1`` writes the zone and the home into all.
 """
 
 import os.path
@@ -94,7 +94,7 @@ class CrontabJobs:
             keys["timezone"] = line.zone
         if like_cron:
             keys["utc"] = False
-        if at_each_start and "jobs[].atEachStart" not in self._options.plugins.overridden:
+        if at_each_start:
             keys["atEachStart"] = True
         if captures is not None:
             keys["captureStdout"] = captures

@@ -18,8 +18,6 @@ _HINT: Final = "give `sharedDefaults` an `alert` with an address, or write `aler
 
 def check_alerts(job_set: JobCollector, plugins: Plugins) -> None:
     """Report one advisory for each file with such jobs."""
-    if "jobs[].alert" in plugins.overridden:
-        return
     enabled = [job for job in job_set.jobs if job.options.enabled]
     distinct = {id(job.options.raw): job.options for job in enabled}  # Most jobs share their keys with others.
     if not any(_has_recipient(options.raw.get("alert"), plugins) for options in distinct.values()):

@@ -283,7 +283,7 @@ def _check_process_defaults(job_set: JobCollector, jobs: Sequence[Job]) -> None:
     for key in _PROCESS_SETTINGS:
         if key not in inherited:
             continue
-        layers = ((job, _find_layer(job_set, job, (key,))) for job in remote if key not in job.options.overridden)
+        layers = ((job, _find_layer(job_set, job, (key,))) for job in remote)
         affected = [job for job, layer in layers if layer is not None and layer.is_defaults]
         hint = "write the variables under `environment`" if key == "env_file" else "set it where the runner works"
         _report(job_set, _advise((key,), f"`{key}` has no effect on a job with a runner", hint), affected, jobs)
@@ -297,7 +297,7 @@ def _check_reports(job_set: JobCollector, jobs: Sequence[Job], plugins: Plugins)
     found: dict[Problem, list[Job]] = {}
     for group in groups.values():
         options = group[0].options
-        for hook in (hook for hook in _HOOKS if hook not in options.overridden):
+        for hook in _HOOKS:
             for problem in _check_reporters(hook, options.raw.get(hook), plugins):
                 found.setdefault(problem, []).extend(group)
         if options.raw.get("sla") and options.raw.get("onLate") != {} and not _get(options, "onLate", "report"):

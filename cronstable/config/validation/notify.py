@@ -7,30 +7,29 @@ from cronstable.config.model import ClusterConfig
 from cronstable.config.validation.peers import has_peers
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Json
-from cronstable.plugin.manager import Plugins
 
 
-def read_min_nodes(notify: Mapping[str, Json], plugins: Plugins) -> int:
+def read_min_nodes(notify: Mapping[str, Json]) -> int:
     """Return ``minNodes``, or 0."""
-    return int(_read_number(notify, "minNodes", plugins))
+    return int(_read_number(notify, "minNodes"))
 
 
-def read_min_duration(notify: Mapping[str, Json], plugins: Plugins) -> float:
+def read_min_duration(notify: Mapping[str, Json]) -> float:
     """Return the seconds of ``minDuration``, or 0."""
-    return _read_number(notify, "minDuration", plugins)
+    return _read_number(notify, "minDuration")
 
 
-def _read_number(notify: Mapping[str, Json], key: str, plugins: Plugins) -> float:
-    """Return the number, or 0 if the key is absent or belongs to another plugin."""
-    value = None if f"notify.{key}" in plugins.overridden else notify.get(key)
+def _read_number(notify: Mapping[str, Json], key: str) -> float:
+    """Return the number, or 0 if the key is absent."""
+    value = notify.get(key)
     return value if isinstance(value, int | float) else 0
 
 
 def check_min_nodes(
-    notify: Mapping[str, Json], cluster: ClusterConfig | None, sections: Collection[str], plugins: Plugins
+    notify: Mapping[str, Json], cluster: ClusterConfig | None, sections: Collection[str]
 ) -> Iterator[Problem]:
     """Yield an advisory if the key, its event or a way to count the nodes is missing."""
-    events, minimum = notify.get("events"), read_min_nodes(notify, plugins)
+    events, minimum = notify.get("events"), read_min_nodes(notify)
     is_written = isinstance(events, list) and "node_count_low" in events
     can_count = cluster is not None and ("state" in sections or has_peers(cluster) or bool(cluster.service_sections))
     if is_written and not minimum:

@@ -41,9 +41,9 @@ def parse_runner(
     provided, section = builder.plugins.runners[name], job[name]
     backend = provided.descriptor
     problems = [Problem((name,), f"the job also has `{other}`", hint="keep only one of them") for other in others]
-    problems += _check_process_keys(backend, job, options)
-    problems += _check_ignored_keys(backend, job, options)
-    problems += _check_skip_codes(backend, job, builder)
+    problems += _check_process_keys(backend, job)
+    problems += _check_ignored_keys(backend, job)
+    problems += _check_skip_codes(backend, job)
     problems += _check_options(backend, options)
     problems += check_secrets(section, builder.job_rule.props[name], (name,), builder.environ, builder.watched)
     problems += _check_config_files(name, section, builder)
@@ -74,13 +74,13 @@ def _check_config_files(name: str, section: Json, builder: OptionsBuilder) -> It
                 yield LookupProblem((name, key), message, hint=hint, kind=kind, subject=f"the file {path}")
 
 
-def _check_process_keys(backend: RunnerBackend, job: Mapping[str, Json], options: JobOptions) -> Iterator[Problem]:
+def _check_process_keys(backend: RunnerBackend, job: Mapping[str, Json]) -> Iterator[Problem]:
     def refuse(key: str, hint: str) -> Problem:
         if (own := _CONTAINER_KEYS.get(key)) in backend.schema.get("properties", {}):
             hint = f"write `{backend.name}.{own}` in its place"
         return Problem((key,), f"needs a local process, and `{backend.name}` starts none", hint=hint)
 
-    if job.get("memoryLimit") is not None and "memoryLimit" not in options.overridden:
+    if job.get("memoryLimit") is not None:
         yield refuse("memoryLimit", f"remove it, and limit the memory where `{backend.name}` does the work")
     for key in PROCESS_KEYS:
         if job.get(key) is not None and job[key] is not False:
@@ -92,19 +92,18 @@ def _check_process_keys(backend: RunnerBackend, job: Mapping[str, Json], options
             yield Problem(("environment", i, "fromFile"), f"`{backend.name}` takes no secret variable", hint=hint)
 
 
-def _check_ignored_keys(backend: RunnerBackend, job: Mapping[str, Json], options: JobOptions) -> Iterator[Problem]:
+def _check_ignored_keys(backend: RunnerBackend, job: Mapping[str, Json]) -> Iterator[Problem]:
     for dotted, hint in backend.ignored_keys.items():
         value: object = job
         path = tuple(dotted.split("."))
         for key in path:
             value = value.get(key) if isinstance(value, Mapping) else None
-        if value not in (None, []) and dotted not in options.overridden:
+        if value not in (None, []):
             yield Problem(path, f"has no effect with `{backend.name}`", Severity.ADVISORY, hint=hint)
 
 
-def _check_skip_codes(backend: RunnerBackend, job: Mapping[str, Json], builder: OptionsBuilder) -> Iterator[Problem]:
-    is_own_key = "jobs[].skipExitCodes" not in builder.plugins.overridden
-    if job.get("skipExitCodes") and is_own_key and not has_exit_codes(backend):
+def _check_skip_codes(backend: RunnerBackend, job: Mapping[str, Json]) -> Iterator[Problem]:
+    if job.get("skipExitCodes") and not has_exit_codes(backend):
         hint = "remove it, and let the work succeed when it has nothing to do"
         yield Problem(("skipExitCodes",), f"needs exit codes, and `{backend.name}` has none", hint=hint)
 

@@ -14,7 +14,7 @@ from cronstable.config.validation.messages import quote
 from cronstable.model.finding import KeyPath, Problem, ProblemKind
 from cronstable.model.job import Json
 from cronstable.plugin.factories import explain_missing_schema
-from cronstable.plugin.hints import CALENDAR_SOURCE, INSTALL_WITH, YIELDING_KEYS
+from cronstable.plugin.hints import CALENDAR_SOURCE, INSTALL_WITH, PATHS
 from cronstable.plugin.manager import KEY, Plugins
 
 
@@ -32,7 +32,7 @@ class _Cause(Enum):
     MISSING_CALENDAR_SOURCE = auto()
     """The key stands in a calendar, and the plugin for its source is missing or cannot be used."""
     MISSING_PLUGIN = auto()
-    """The key is one of ``YIELDING_KEYS``, and no installed plugin has it."""
+    """The key belongs to a plugin of this project, which is missing or cannot be used."""
     OTHER_PROJECT = auto()
     """The key belongs to cronstable 1.x. A missing plugin may have it too."""
     ALREADY_EXPLAINED = auto()
@@ -41,13 +41,13 @@ class _Cause(Enum):
     """No other cause applies. A missing plugin may have the key."""
 
 
-def add_plugin_hint(problem: Problem, plugins: Plugins, composed: ComposedSchema, *, has_calendars: bool) -> Problem:
+def add_plugin_hint(problem: Problem, plugins: Plugins, composed: ComposedSchema) -> Problem:
     """Explain an unknown key that is misplaced, is another project's, or lacks its plugin.
 
     Except for ``ALREADY_EXPLAINED`` and ``UNKNOWN``, the result does not list the allowed keys.
     """
     path = problem.path
-    match cause := _find_cause(problem, plugins, composed, has_calendars=has_calendars):
+    match cause := _find_cause(problem, plugins, composed):
         case _Cause.RUNNER_IN_DEFAULTS:
             hint = "move it into each job; a YAML anchor and `<<` can share its keys"
             return Problem(path, f"a runner cannot be set in `{path[0]}`", hint=hint)
@@ -73,7 +73,7 @@ def add_plugin_hint(problem: Problem, plugins: Plugins, composed: ComposedSchema
             assert_never(cause)
 
 
-def _find_cause(problem: Problem, plugins: Plugins, composed: ComposedSchema, *, has_calendars: bool) -> _Cause:
+def _find_cause(problem: Problem, plugins: Plugins, composed: ComposedSchema) -> _Cause:
     """Return the first cause that applies."""
     path = problem.path
     if len(path) == 2 and composed.is_in_defaults(path) and path[1] in plugins.runners:
@@ -85,11 +85,11 @@ def _find_cause(problem: Problem, plugins: Plugins, composed: ComposedSchema, *,
     match path:
         case (*_, "report", str(notifier)) if explain_missing_schema(plugins, notifier):
             return _Cause.NOTIFIER_WITHOUT_SCHEMA
-    is_in_calendar = has_calendars and len(path) == 3 and path[0] == CALENDARS
+    is_in_calendar = len(path) == 3 and path[0] == CALENDARS
     if is_in_calendar and _explain_missing_source(path, plugins):
         return _Cause.MISSING_CALENDAR_SOURCE
     dotted = composed.to_dotted_path(path)
-    if dotted in YIELDING_KEYS:
+    if dotted in PATHS:
         return _Cause.JOB_KEY_IN_DEFAULTS if dotted in composed.owners else _Cause.MISSING_PLUGIN
     if explain_foreign_key(path) is not None:
         return _Cause.OTHER_PROJECT

@@ -184,52 +184,23 @@ def test_the_definition_of_a_child_has_its_times_parents_and_limit(load_jobs):
     }
 
 
-def load_beside(monkeypatch, path):
-    """Return this plugin and one that owns the key ``path``."""
-
-    class Old:
+@pytest.mark.parametrize("path", ["jobs[].pool", "jobs[].pool.size", "pools", "pools.size", "jobs[].after"])
+def test_another_plugin_cannot_take_a_key(load_jobs, monkeypatch, path):
+    class Other:
         @hookimpl
         def cronstable_config_fragments(self):
-            yield ConfigFragment(id="urn:old", schemas={path: {"examples": ["x"]}})
+            yield ConfigFragment(id="urn:acme", schemas={path: {"examples": ["x"]}})
 
     found = [
         DiscoveredPlugin(manager.PluginInfo(name, f"cronstable-{name}", "1", name, builtin=False), namespace=hooks)
-        for name, hooks in (("flow", cronstable_flow), ("old", Old()))
+        for name, hooks in (("acme", Other()), ("flow", cronstable_flow))
     ]
     monkeypatch.setattr(manager, "discover", lambda *_: found)
     plugins = manager.load_plugins({})
-    assert list(plugins.list_warnings()) == []
-    return plugins
-
-
-@pytest.mark.parametrize(
-    ("path", "top", "keys", "ours"),
-    [
-        ("jobs[].pool", "", "pool: mine", "after: a"),
-        ("jobs[].pool.size", "", "pool: {size: 3}", "after: a"),
-        ("pools", "pools: {mine: 3}", "enabled: true", "after: a"),
-        ("pools.size", "pools: {size: 3}", "enabled: true", "after: a"),
-        ("jobs[].after", POOLS, "after: ./notify.sh", "pool: database"),
-    ],
-)
-def test_a_plugin_that_owns_a_key_keeps_it(load_jobs, monkeypatch, path, top, keys, ours):
-    plugins = load_beside(monkeypatch, path)
-    assert load_jobs(f"{A}, {keys}", top=top, plugins=plugins).config.job_set_id == load_jobs(A).config.job_set_id
-    assert list(load_jobs(f"{A}, {keys}", f"{B}, {ours}", top=top, plugins=plugins).config.rules.by_job) == ["b"]
-
-
-@pytest.mark.parametrize(
-    ("path", "job", "words"),
-    [
-        ("jobs[].pool", f"{B}, pool: database", "another plugin owns the job key `pool`"),
-        ("pools", f"{B}, pool: database", "another plugin owns the key `pools`"),
-        ("jobs[].after", "b, after: a", "`schedule` is missing"),
-    ],
-)
-def test_a_feature_whose_key_is_taken_is_refused(load_jobs, monkeypatch, path, job, words):
-    result = load_jobs(A, job, top=POOLS, plugins=load_beside(monkeypatch, path))
-    assert result.config is None
-    assert words in format_findings(result.findings)
+    (warning,) = plugins.list_warnings()
+    assert f"cannot be used: the configuration key {path!r} belongs to cronstable-flow" in warning
+    config = load_jobs(A, "b, after: a, pool: database", top=POOLS, plugins=plugins).config
+    assert "b" in config.rules.by_job
 
 
 def test_a_configuration_without_the_keys_imports_no_rule(tmp_path):

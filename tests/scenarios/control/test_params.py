@@ -87,11 +87,11 @@ async def test_a_wrong_declaration_is_an_error_with_a_remedy(params, message):
 
 
 def test_only_declared_values_change_the_identity_of_a_job():
-    def identify(params, **fields):
-        return hash_job(make_job(raw={"params": params}, **fields))
+    def identify(params):
+        return hash_job(make_job(raw={"params": params}))
 
     plain = {"A": {"default": "x"}}
-    assert hash_job(make_job()) == identify({}) == identify(plain, overridden=frozenset({"params"}))
+    assert hash_job(make_job()) == identify({})
     assert identify(plain) == identify({"A": {"default": "x", "description": "text"}})
     assert len({identify({}), identify(plain), identify({"A": {"default": "y"}})}) == 3
 

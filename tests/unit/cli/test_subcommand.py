@@ -1,8 +1,11 @@
-"""Help, unquoted expressions and the precedence of plugin commands."""
+"""Help, unquoted expressions and the commands of plugins."""
 
 import pytest
 
+from cronstable.cli import subcommand
 from cronstable.cli.main import run
+from cronstable.cli.registry import list_commands
+from cronstable.plugin.builtins import COMMAND_NAMES
 
 PLUGIN = """
 import click
@@ -10,9 +13,8 @@ from cronstable.api import CliCommand, hookimpl
 
 @hookimpl
 def cronstable_cli_commands():
-    probes = dict.fromkeys(("health", "test-alert", "audit", "switch", "explain"), "probe")
-    for name, target in (probes | {"wrap": "wrap"}).items():
-        yield CliCommand(name=name, help="Print a word.", target=f"acme_probe:{target}")
+    for name in ("probe", "wrap"):
+        yield CliCommand(name=name, help="Print a word.", target=f"acme_probe:{name}")
     yield CliCommand(name="import acme", help="Convert Acme jobs.", target="acme_probe:probe")
     yield CliCommand(name="import broken", help="Fail to load.", target="acme_missing:probe")
 
@@ -51,13 +53,20 @@ def test_plugins_add_importers(plugin, capsys, arguments, code, text):
     assert text in "".join(capsys.readouterr())
 
 
-def test_plugin_commands_keep_their_names_and_options(plugin, capsys):
-    assert (run(["health", "-h", "db"]), run(["wrap", "-h"])) == (0, 0)
+def test_plugin_commands_keep_their_options(plugin, capsys):
+    assert (run(["probe", "-h", "db"]), run(["wrap", "-h"])) == (0, 0)
     assert capsys.readouterr().out == "db\n-h\n"
-    assert (run(["test-alert", "-h", "db"]), capsys.readouterr().out) == (0, "db\n")
-    assert (run(["audit", "-h", "db"]), capsys.readouterr().out) == (0, "db\n")
-    assert (run(["switch", "-h", "db"]), capsys.readouterr().out) == (0, "db\n")
-    assert run(["explain", "@daily"]) == 0
+
+
+@pytest.mark.parametrize("command", sorted(list_commands()))
+def test_a_built_in_command_is_found_without_loading_plugins(command, monkeypatch, capsys):
+    monkeypatch.setattr(subcommand, "load_plugins", lambda environ: pytest.fail("the plugins were loaded"))
+    assert subcommand.invoke(command, ["--help"]) == 0
+    assert f"cronstable {command}" in capsys.readouterr().out
+
+
+def test_the_names_of_all_built_in_commands_are_reserved():
+    assert {*list_commands(), "import crontab"} == COMMAND_NAMES
 
 
 @pytest.mark.parametrize("command", ["explain", "next"])

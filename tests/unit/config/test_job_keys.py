@@ -130,8 +130,3 @@ def test_a_property_reads_its_key_or_the_default(name):
 def test_the_policies_use_the_declared_defaults(schemas):
     assert read_retry_policy({"onFailure": {"retry": dict(RETRY_DEFAULTS)}}) == NO_RETRIES
     assert read_alert_policy({}).repeat_after == schemas["alert"]["properties"]["repeatAfter"]["default"]
-
-
-def test_the_keys_that_are_new_after_2_0_yield_to_plugins():
-    """The keys of version 2.0 are fixed. Any other row needs ``overridable=True``."""
-    assert sum(not key.overridable for key in JOB_KEYS.values()) == 42

@@ -4,11 +4,8 @@ import json
 
 import pytest
 
-from cronstable.api import ConfigFragment, hookimpl
 from cronstable.config import load
 from cronstable.model.finding import Severity
-from cronstable.plugin import manager
-from cronstable.plugin.discovery import DiscoveredPlugin
 from tests.daemons import DUE, get_plugins
 
 LACKS = [
@@ -77,20 +74,3 @@ def test_gossip_refuses_the_key_and_advises_a_broken_node(read, tmp_path):
     assert errors == [("cluster", "neverLead")]
     findings = read(LACKS[0], GOSSIP, never_lead=False, keep_going=True).findings
     assert [each.severity for each in findings if "can still elect" in each.message] == [Severity.ADVISORY]
-
-
-@pytest.mark.parametrize(("below", "value"), [("", True), (".days", {"days": 1})])
-def test_a_plugin_keeps_the_key(read, monkeypatch, below, value):
-    class Old:
-        @hookimpl
-        def cronstable_config_fragments(self):
-            schema = {"type": "integer" if below else "boolean", "examples": [1 if below else True]}
-            yield ConfigFragment(id="urn:old", schemas={f"cluster.neverLead{below}": schema})
-
-    old = DiscoveredPlugin(manager.PluginInfo("old", "old", "1", "old", builtin=False), namespace=Old())
-    discover = manager.discover
-    monkeypatch.setattr(manager, "discover", lambda *arguments: [*discover(*arguments), old])
-    plugins = manager.load_plugins({})
-    cluster = read({}, never_lead=value, plugins=plugins).config.cluster
-    assert (cluster.section["neverLead"], cluster.never_leads) == (value, False)
-    assert read(LACKS[0], never_lead=value, plugins=plugins).config is None

@@ -4,11 +4,8 @@ import json
 
 import pytest
 
-from cronstable.api import ConfigFragment, FailsWhen, hookimpl
 from cronstable.model.definition import definitions
 from cronstable.model.finding import Severity
-from cronstable.plugin import manager
-from cronstable.plugin.discovery import DiscoveredPlugin
 from tests.daemons import get_plugins
 
 HTTP = {"http": {"url": "https://example.org/"}}
@@ -90,31 +87,3 @@ def test_empty_lists_keep_the_id_and_the_definition_of_a_job(load):
     plain, empty = (load(text).config for text in (write(captureStdout=True), write(**contains(skipExitCodes=[]))))
     assert plain.job_set_id == empty.job_set_id
     assert [each.keys for _, each in definitions(plain.jobs)] == [each.keys for _, each in definitions(empty.jobs)]
-
-
-@pytest.fixture
-def load_with_owner(load_files, monkeypatch):
-    """A loader beside an older plugin that owns both keys."""
-
-    class Old:
-        @hookimpl
-        def cronstable_config_fragments(self):
-            yield ConfigFragment(id="urn:old", schemas={path: {"examples": ["x"]} for path in paths})
-
-    paths = "jobs[].skipExitCodes", "jobs[].failsWhen.outputContains"
-    info = manager.PluginInfo("old", "old", "1", "old", builtin=False)
-    discover = manager.discover
-    monkeypatch.setattr(manager, "discover", lambda *args: [*discover(*args), DiscoveredPlugin(info, namespace=Old())])
-    return type(load_files)(load_files.directory, manager.load_plugins({}))
-
-
-def test_a_plugin_that_owns_the_name_of_the_texts_keeps_it(load_with_owner):
-    loaded = load_with_owner(write(failsWhen={"outputContains": "ERROR", "always": True}))
-    assert (loaded.findings, loaded.config.jobs[0].options.fails_when) == ((), FailsWhen(always=True))
-
-
-@pytest.mark.parametrize("work", [None, HTTP])
-def test_a_plugin_that_owns_the_name_of_the_skip_codes_keeps_it(load_with_owner, work):
-    loaded = load_with_owner(write(work=work, skipExitCodes=[0]))
-    options = loaded.config.jobs[0].options
-    assert (loaded.findings, options.skip_exit_codes, options.raw["skipExitCodes"]) == ((), frozenset(), [0])

@@ -5,13 +5,11 @@ from datetime import date, timedelta
 import pytest
 from msgspec import structs
 
-from cronstable.api import CalendarSource, ConfigFragment, Severity
+from cronstable.api import CalendarSource, Severity
 from cronstable.config import format_findings, load
 from cronstable.model.finding import format_key_path
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.plugin import manager
-from cronstable.plugin.discovery import DiscoveredPlugin
-from cronstable.plugin.hookspecs import hookimpl
 
 NOW = 1_800_000_000  # 2027-01-15
 CLOSED = "calendars:\n  closed: {ranges: [2027-01-16 2027-01-18]}\n"
@@ -216,22 +214,6 @@ def test_the_id_has_the_names_of_calendars_but_not_their_dates(check):
     assert identify("[b, closed]", CLOSED.replace("18", "25")) == first
     assert set(identify("[b]", CLOSED)).isdisjoint(first)
     assert identify("[]", CLOSED)[0] == check(job()).config.job_set_id
-
-
-@pytest.mark.parametrize("paths", [("calendars", "jobs[].except"), ("calendars.closed", "jobs[].except[]")])
-def test_a_plugin_that_owns_the_keys_keeps_them(check, monkeypatch, paths):
-    class Old:
-        @hookimpl
-        def cronstable_config_fragments(self):
-            yield ConfigFragment(id="urn:old", schemas={path: {"examples": ["x"]} for path in paths})
-
-    info = manager.PluginInfo("old", "old", "1", "old", builtin=False)
-    monkeypatch.setattr(manager, "discover", lambda *_: [DiscoveredPlugin(info, namespace=Old())])
-    plugins = manager.load_plugins({})
-    config = check(job(more="except: [x]") + "calendars: {closed: mine}", plugins).config
-    assert (config.jobs[0].schedule.text, config.jobs[0].options.raw["except"]) == ("@daily", ["x"])
-    assert config.sections["calendars"] == {"closed": "mine"}
-    assert config.job_set_id == check(job(), plugins).config.job_set_id
 
 
 def test_a_source_that_returns_something_else_is_an_error(check, plugins):

@@ -4,9 +4,7 @@ import json
 
 import pytest
 
-from cronstable.api import ConfigFragment, Outcome, Report, RunKey, RunRecord, hookimpl, template_variables
-from cronstable.plugin import manager
-from cronstable.plugin.discovery import DiscoveredPlugin
+from cronstable.api import Outcome, Report, RunKey, RunRecord, template_variables
 from cronstable_builtin.shell import build_environment
 from cronstable_builtin.templating import Templates
 
@@ -29,33 +27,6 @@ def test_tags_add_to_those_of_the_defaults(load_files, line, tags):
 @pytest.mark.parametrize("tag", ["", " a", "a ", "a,b", "a\n", "\x1b[2J", "a" * 101, {"team": "web"}])
 def test_a_wrong_tag_is_an_error_at_its_line(load_files, errors, tag):
     assert errors(load_files(f"{FILE}tags: {json.dumps([tag])}")) == [("cronstable.yaml", 6, "jobs[0].tags[0]")]
-
-
-def test_a_plugin_that_owns_the_key_keeps_it_and_its_merge(load_files, monkeypatch):
-    class Old:
-        @hookimpl
-        def cronstable_config_fragments(self):
-            yield ConfigFragment(id="urn:old", schemas={"jobs[].tags": {"examples": ["x"]}})
-
-    info = manager.PluginInfo("old", "old", "1", "old", builtin=False)
-    monkeypatch.setattr(manager, "discover", lambda *_: [DiscoveredPlugin(info, namespace=Old())])
-    load = type(load_files)(load_files.directory, manager.load_plugins({}))
-    for line, value in (("tags: {a: b}", {"a": "b"}), ("tags: []", ["team"])):
-        options = load(FILE + line).config.jobs[0].options
-        assert (options.tags, options.raw["tags"]) == ((), value)
-
-
-def test_a_plugin_with_only_a_key_below_tags_keeps_the_name(load_files, monkeypatch):
-    class Old:
-        @hookimpl
-        def cronstable_config_fragments(self):
-            yield ConfigFragment(id="urn:old", schemas={"jobs[].tags.team": {"examples": ["x"]}})
-
-    info = manager.PluginInfo("old", "old", "1", "old", builtin=False)
-    monkeypatch.setattr(manager, "discover", lambda *_: [DiscoveredPlugin(info, namespace=Old())])
-    load = type(load_files)(load_files.directory, manager.load_plugins({}))
-    (job,) = load("jobs: [{name: a, command: a, schedule: '@daily', tags: {team: web}}]").config.jobs
-    assert (job.options.tags, job.options.raw["tags"]) == ((), {"team": "web"})
 
 
 def test_a_report_gets_the_tags_and_the_description_as_text(load_files):

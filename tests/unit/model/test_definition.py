@@ -26,7 +26,6 @@ def test_every_option_has_its_key() -> None:
     assert fields - {key.field for key in JOB_KEYS.values()} == {
         "raw",
         "from_crontab",
-        "overridden",
         "rule_keys",
         "secret_files",
         "is_stdout_implied",
@@ -40,7 +39,6 @@ def test_every_option_has_its_key() -> None:
         "raw",
         "rule_keys",
         "from_crontab",
-        "overridden",
         "secret_files",
         "is_stdout_implied",
         "has_other_user",

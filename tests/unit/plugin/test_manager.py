@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cronstable import __version__, config
+from cronstable import __version__
 from cronstable.api import PluginError
 from cronstable.plugin import hints
 from cronstable.plugin.manager import KEY, PluginHealth, PluginInfo, Plugins, Provided, load_factory, load_plugins
@@ -101,6 +101,7 @@ def test_a_factory_is_imported_only_when_it_is_asked_for(install) -> None:
         ("@hookimpl\nasync def cronstable_services(): ...", "cronstable_services is async"),
         ("@hookimpl\nasync def cronstable_services():\n    yield 1", "cronstable_services is async"),
         ("@hookimpl(wrapper=True)\ndef cronstable_services():\n    return (yield)", "is a hook wrapper"),
+        ("@hookimpl(hookwrapper=True)\ndef cronstable_check_config():\n    yield", "write wrapper=True"),
         ("VALUE = 1", "it implements no hook; mark its functions with cronstable.api.hookimpl"),
         ("def cronstable_services(): ...", "it implements no hook"),
         (
@@ -168,7 +169,7 @@ def test_a_hook_may_return_a_list_or_nothing(install) -> None:
 
         @hookimpl
         def cronstable_cli_commands():
-            return [CliCommand(name="drain", help="Drain.", target="acme:drain")]
+            return [CliCommand(name="acme-sync", help="Sync.", target="acme:sync")]
 
         @hookimpl
         def cronstable_services():
@@ -181,7 +182,7 @@ def test_a_hook_may_return_a_list_or_nothing(install) -> None:
     install("acme-list", code)
     plugins = load()
     assert health(plugins, "acme-list").ok
-    assert list(plugins.cli_commands) == ["drain"]
+    assert list(plugins.cli_commands) == ["acme-sync"]
     assert list(plugins.check_config({})) == []
 
 
@@ -241,7 +242,7 @@ def test_a_third_party_that_claims_what_a_builtin_provides_leaves_the_builtin_in
     install("acme-thief", backend("riak"), name="thief")
     plugins = load_plugins({"CRONSTABLE_DISABLED_PLUGINS": "unlisted"}, builtins=(own,))
     assert plugins.election_backends["riak"].plugin == PluginInfo(own, "cronstable", __version__, own, builtin=True)
-    assert f"is provided by {own} (cronstable {__version__}) and thief (acme-thief 1.0)" in error(plugins, "thief")
+    assert "the election backend 'riak' belongs to cronstable;" in error(plugins, "thief")
 
 
 def test_builtins_are_read_before_any_third_party_is_imported(install) -> None:
@@ -381,38 +382,3 @@ def test_a_factory_that_does_not_load_names_distribution_version_and_cause(
         load_factory(target, provided_by(module))
     assert str(raised.value).startswith("plugin riak (acme-riak 1.0) cannot be used: ")
     assert cause in str(raised.value)
-
-
-@pytest.mark.parametrize(
-    ("key", "text"),
-    [
-        ("heartbeat", "heartbeat: mine"),
-        ("notify.minDuration", "notify: {minDuration: mine}"),
-        ("notify.minNodes", "notify: {minNodes: mine}"),
-        ("jobs[].http", "  http: mine"),
-        ("jobs[].alert", "  alert: mine"),
-        ("jobs[].params", "  params: mine"),
-    ],
-)
-def test_a_plugin_keeps_a_key_that_became_built_in(install, tmp_path, key, text):
-    fragment = f"ConfigFragment(id='urn:acme', schemas={{{key!r}: {{'type': 'string', 'examples': ['a']}}}})"
-    source = "from cronstable.api import *\n@hookimpl\ndef cronstable_config_fragments():\n    yield "
-    install("acme-keys", source + fragment)
-    plugins = load_plugins({})
-    assert health(plugins, "acme-keys").error is None
-    path = tmp_path / "jobs.yaml"
-    path.write_text(f"jobs:\n- name: a\n  command: 'true'\n  schedule: '@daily'\n{text}\n")
-    assert list(config.load(str(path), plugins=plugins, environ={}, hostname="h", now=0).findings) == []
-
-
-def test_the_host_does_not_read_the_value_of_a_job_key_that_a_plugin_keeps(install, tmp_path):
-    schema = {"type": "object", "properties": {"team": {}}, "additionalProperties": False, "examples": [{}]}
-    fragment = f"ConfigFragment(id='urn:acme', schemas={{'jobs[].alert': {schema!r}}})"
-    source = "from cronstable.api import *\n@hookimpl\ndef cronstable_config_fragments():\n    yield "
-    install("acme-keys", source + fragment)
-    path = tmp_path / "jobs.yaml"
-    path.write_text("jobs:\n- {name: a, command: 'true', schedule: '@daily', alert: {team: ops}}\n")
-    result = config.load(str(path), plugins=load_plugins({}), environ={}, hostname="h", now=0)
-    assert result.findings == ()
-    (job,) = result.config.jobs
-    assert (job.options.has_alert, job.options.raw["alert"]) == (False, {"team": "ops"})

@@ -196,14 +196,6 @@ def test_each_file_can_require_plugins(add, install, monkeypatch, entry, error):
     assert is_valid == (load_once("conf").config is not None)
 
 
-def test_a_plugin_keeps_its_own_key_required_plugins(add):
-    add(
-        "config_fragments",
-        "ConfigFragment(id='urn:a', schemas={'requiredPlugins': {'type': 'array', 'examples': [[]]}})",
-    )
-    assert validate("requiredPlugins: [absent]")[0]
-
-
 CHECK_JOBS = """
 @hookimpl
 def cronstable_check_jobs(jobs):

@@ -17,7 +17,7 @@ from cronstable.api import (
     ServiceProvider,
     StateStoreBackend,
 )
-from cronstable.plugin.validate import check, list_key_paths, validate_schemas
+from cronstable.plugin.validate import check, map_key_schemas, validate_schemas
 
 SCHEMA: Mapping[str, object] = {
     "$id": "https://example.org/redis",
@@ -156,4 +156,4 @@ def test_schemas_and_examples_are_validated(schema: JsonSchema, said: str) -> No
     ],
 )
 def test_a_descriptor_owns_its_key_paths(descriptor: Descriptor, paths: tuple[str, ...]) -> None:
-    assert list_key_paths(descriptor) == paths
+    assert tuple(map_key_schemas(descriptor)) == paths

@@ -5,7 +5,7 @@ import pytest
 from cronstable.api import Problem
 from cronstable.plugin.manager import load_plugins
 
-NEW, OLD = "wrapper=True", "hookwrapper=True"
+WRAPPER = "wrapper=True"
 
 
 @pytest.fixture
@@ -66,48 +66,44 @@ def test_a_failure_names_its_plugin_and_loses_no_problem(add, body, cause, befor
 
 
 @pytest.mark.parametrize(
-    ("options", "body", "expected"),
+    ("body", "expected"),
     [
-        (NEW, "return (yield)", ["va: va", "vc: vc"]),
-        (NEW, "return [*(yield), [P(config['why'])]]", ["va: va", "vc: vc", "vb: mine"]),
-        (NEW, "return (yield)[1:]", ["vc: vc"]),
-        (NEW, "return [p for each in (yield) for p in each if p.message != 'vc']", ["va: va"]),
-        (NEW, "return [(P(p.message * 2) for p in each) for each in (yield)]", ["vb: vava", "vb: vcvc"]),
-        (OLD, "yield", ["va: va", "vc: vc"]),
-        (OLD, "(yield).get_result().append([P(config['why'])])", ["va: va", "vc: vc", "vb: mine"]),
-        (OLD, "outcome = yield | outcome.force_result(outcome.get_result()[::-1])", ["vc: vc", "va: va"]),
+        ("return (yield)", ["va: va", "vc: vc"]),
+        ("return [*(yield), [P(config['why'])]]", ["va: va", "vc: vc", "vb: mine"]),
+        ("return (yield)[1:]", ["vc: vc"]),
+        ("return [p for each in (yield) for p in each if p.message != 'vc']", ["va: va"]),
+        ("return [(P(p.message * 2) for p in each) for each in (yield)]", ["vb: vava", "vb: vcvc"]),
     ],
 )
-def test_a_wrapper_changes_the_results_and_owns_only_its_new_problems(add, options, body, expected):
+def test_a_wrapper_changes_the_results_and_owns_only_its_new_problems(add, body, expected):
     add("va")
-    add("vb", options, body)
+    add("vb", WRAPPER, body)
     add("vc")
     assert check({"why": "mine"}) == expected
 
 
 def test_the_first_wrapper_is_the_outermost(add):
-    for name, options in (("va", NEW), ("vb", NEW), ("vc", f"{NEW}, tryfirst=True")):
+    for name, options in (("va", WRAPPER), ("vb", WRAPPER), ("vc", f"{WRAPPER}, tryfirst=True")):
         add(name, options, f"return [*(yield), [P({name!r})]]", arguments="")
     assert check() == ["vb: vb", "va: va", "vc: vc"]
 
 
 @pytest.mark.parametrize(
-    ("options", "body", "cause"),
+    ("body", "cause"),
     [
-        *((options, "1 / 0 | yield", "ZeroDivisionError") for options in (NEW, OLD)),
-        *((options, "yield | raise SystemExit(3)", "SystemExit: 3") for options in (NEW, OLD)),
-        *((options, "return | yield", "did not yield") for options in (NEW, OLD)),
-        *((options, "yield | yield", "second yield") for options in (NEW, OLD)),
-        (NEW, "(yield)[0].clear() | 1 / 0", "ZeroDivisionError"),
-        (NEW, "yield", "it must pass the results on"),
-        (NEW, "yield | return 5", "returned a int"),
-        (NEW, "yield | return [['a text']]", "a str, not a Problem"),
-        (OLD, "(yield).force_exception(KeyError(1))", "KeyError: 1"),
+        ("1 / 0 | yield", "ZeroDivisionError"),
+        ("yield | raise SystemExit(3)", "SystemExit: 3"),
+        ("return | yield", "did not yield"),
+        ("yield | yield", "second yield"),
+        ("(yield)[0].clear() | 1 / 0", "ZeroDivisionError"),
+        ("yield", "it must pass the results on"),
+        ("yield | return 5", "returned a int"),
+        ("yield | return [['a text']]", "a str, not a Problem"),
     ],
 )
-def test_a_failing_wrapper_names_its_plugin_and_loses_no_problem(add, options, body, cause):
-    add("va", NEW, "return (yield)")
-    add("vb", options, body)
+def test_a_failing_wrapper_names_its_plugin_and_loses_no_problem(add, body, cause):
+    add("va", WRAPPER, "return (yield)")
+    add("vb", WRAPPER, body)
     add("vc")
     kept, failure = check()
     assert kept == "vc: vc"
@@ -116,7 +112,7 @@ def test_a_failing_wrapper_names_its_plugin_and_loses_no_problem(add, options, b
 
 
 def test_a_wrapper_cannot_hide_a_failure(add):
-    add("va", NEW, "yield | return []")
+    add("va", WRAPPER, "yield | return []")
     add("vb", body="raise KeyError(1)")
     ((plugin, problem),) = load_plugins({}, builtins=()).check_config({})
     assert plugin.name == "vb"
@@ -124,7 +120,7 @@ def test_a_wrapper_cannot_hide_a_failure(add):
 
 
 def test_the_validator_of_a_broken_plugin_is_not_called(add):
-    add("va", NEW, "return []")
+    add("va", WRAPPER, "return []")
     add("vb")
     plugins = load_plugins({}, builtins=())
     assert "generator" in plugins.health[0].error
@@ -132,7 +128,8 @@ def test_the_validator_of_a_broken_plugin_is_not_called(add):
 
 
 def test_the_wrapper_of_the_reference_turns_advisories_into_errors(add, install, repo):
-    section = (repo / "docs/reference/plugin-api.md").read_text(encoding="utf-8").split("### Order and wrappers")[1]
+    page = (repo / "docs/reference/plugin-validators.md").read_text(encoding="utf-8")
+    section = page.split("### Order and wrappers")[1]
     install("strict", section.split("```")[1].removeprefix("python"))
     add("va", body="return [Problem((), 'any', severity) for severity in Severity]")
     found = [(plugin.name, problem.severity) for plugin, problem in load_plugins({}, builtins=()).check_config({})]

@@ -6,7 +6,6 @@ from typing import Any, Final
 from msgspec import Struct
 
 from cronstable.api import Job, KeyPath, Problem, RuleContext, Schedule
-from cronstable_flow import AFTER_KEY
 from cronstable_flow.graph import sort_jobs
 from cronstable_flow.rule import When
 from cronstable_flow.wording import Speller, quote, shorten
@@ -27,8 +26,6 @@ type Links = Mapping[str, Link]
 
 def read_parents(context: RuleContext) -> dict[str, Links]:
     """Return the parents of each job whose ``after`` is usable, and supply the schedules."""
-    if AFTER_KEY not in context.keys:
-        return {}
     speller = Speller(context.jobs)
     written = {job.name: _read_links(context, job, speller) for job in context.jobs.values() if _has_after(job)}
     order, cycles = sort_jobs({name: links or {} for name, links in written.items()})

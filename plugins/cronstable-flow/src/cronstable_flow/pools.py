@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from typing import Any, Final
 
 from cronstable.api import Problem, RuleContext, Severity, is_printable
-from cronstable_flow import POOL_KEY, POOLS_KEY
+from cronstable_flow import POOLS_KEY
 from cronstable_flow.rule import Pool
 from cronstable_flow.wording import Speller, quote
 
@@ -20,11 +20,6 @@ def read_pools(context: RuleContext) -> dict[str, Pool]:
         if not name.strip() or len(name) > MAX_NAME_LENGTH or not is_printable(name):
             message = f"a pool's name must have 1 to {MAX_NAME_LENGTH} printable characters"
             context.report(Problem((POOLS_KEY, name), message, hint="rename the pool"))
-    if POOL_KEY not in context.keys:
-        if pools:
-            message = "no job can use a pool, because another plugin owns the job key `pool`"
-            context.report(Problem((POOLS_KEY,), message, hint="remove `pools` or that plugin"))
-        return {}
     speller, by_job = Speller(pools), {}
     for job in context.jobs.values():
         wanted = job.options.raw.get("pool")
@@ -35,8 +30,6 @@ def read_pools(context: RuleContext) -> dict[str, Pool]:
             continue
         meant = speller.suggest(wanted)
         hint = meant or "define it under the top-level key `pools`, or write `pool: null` for none"
-        if POOLS_KEY not in context.keys:
-            hint = "another plugin owns the key `pools`; remove `pool` or that plugin"
         allowed = () if meant or len(pools) > _MAX_LISTED else tuple(pools)
         context.report(Problem(("pool",), f"unknown pool {quote(wanted)}", allowed=allowed, hint=hint), job.name)
     return by_job
@@ -44,7 +37,7 @@ def read_pools(context: RuleContext) -> dict[str, Pool]:
 
 def report_unused(context: RuleContext, used: Collection[str]) -> None:
     """Report each pool that no job uses. Nothing else would reveal a forgotten ``pool`` key."""
-    for name in context.sections.get(POOLS_KEY, {}) if POOL_KEY in context.keys else ():
+    for name in context.sections.get(POOLS_KEY, {}):
         if name not in used:
             hint = f"write `pool: {quote(name)[1:-1]}` in jobs or under `defaults`"
             context.report(Problem((POOLS_KEY, name), "no job uses this pool", Severity.NOTE, hint=hint))
