@@ -184,10 +184,20 @@ def _render_hook(match: re.Match[str]) -> str:
 
 
 def _render_other_names(match: re.Match[str]) -> str:
-    """List each public name that has no entry on the page, with the first line of its docstring."""
-    described = set(re.findall(r"^(?:### |(?=\w+ = ))(\w+)", match.string, re.MULTILINE))
+    """List each public name that has no entry on any page, with the first line of its docstring."""
+    described = set(list_described_names())
     lines = "".join(f"| `{name}` | {_summarize_name(name)} |\n" for name in api.__all__ if name not in described)
     return f"{match[1]}| Name | Meaning |\n|---|---|\n{lines}{match[2]}"
+
+
+def list_described_names() -> Iterator[str]:
+    """Yield the name of each entry and each alias on the pages of the plugin API."""
+    for page in DOCS.glob("reference/plugin-*.md"):
+        text = page.read_text(encoding="utf-8")
+        for match in NAMES.finditer(text):
+            yield from (path.rpartition(".")[2] for path in match[3].split())
+        for match in ALIASES.finditer(text):
+            yield from match[2].split()
 
 
 def _summarize_name(name: str) -> str:

@@ -6,12 +6,14 @@ import os
 import re
 import runpy
 from annotationlib import Format
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC
 from pathlib import Path
 
 import pytest
 
+from cronstable import api
 from cronstable.config import LoadResult, compose_schema, format_findings, load
 from cronstable.cron.expression import Schedule
 from cronstable.engine.occurrences.ids import build_occurrence_env
@@ -42,6 +44,11 @@ def read_page(name: str) -> str:
 
 def read_plugin_guide() -> str:
     pages = sorted(DOCS.glob("plugins/*.md"))
+    return "\n".join(page.read_text(encoding="utf-8") for page in pages)
+
+
+def read_plugin_reference() -> str:
+    pages = sorted(DOCS.glob("reference/plugin-*.md"))
     return "\n".join(page.read_text(encoding="utf-8") for page in pages)
 
 
@@ -89,9 +96,21 @@ def test_the_plugin_guide_shows_or_links_the_current_example_code(render: Callab
 
 
 def test_the_plugin_reference_shows_the_current_docstrings(render: Callable[[str], str]) -> None:
-    text = read_page("reference/plugin-api.md")
+    text = read_plugin_reference()
     assert text.count("\n### ") >= 40
     assert text == render(text), "run: make docs"
+
+
+def test_the_plugin_reference_describes_each_name_once() -> None:
+    text = read_plugin_reference()
+    entries = re.findall(r"^### (\w+)$", text, re.MULTILINE)
+    alias_blocks = re.findall(r"<!-- aliases: .*?<!-- end -->", text, re.DOTALL)
+    aliases = re.findall(r"^(\w+) = ", "\n".join(alias_blocks), re.MULTILINE)
+    table = text.partition("<!-- other names -->")[2].partition("<!-- end -->")[0]
+    others = [row[0].strip("`") for row in parse_table_rows(table)]
+    counts = Counter([*entries, *aliases, *others])
+    assert [name for name in api.__all__ if counts[name] != 1] == []
+    assert [name for name in entries if counts[name] != 1] == []
 
 
 def test_the_gossip_availability_table_is_current(render: Callable[[str], str]) -> None:
@@ -123,7 +142,7 @@ def test_each_reason_is_listed_with_its_kind() -> None:
 
 
 def test_every_hook_is_documented_with_its_exact_signature() -> None:
-    text = read_page("reference/plugin-api.md")
+    text = read_plugin_reference()
     hooks = {name: value for name, value in vars(hookspecs).items() if name.startswith("cronstable_")}
     assert len(hooks) == 13
     for name, hook in hooks.items():

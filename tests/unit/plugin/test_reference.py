@@ -2,7 +2,7 @@
 
 
 def test_the_example_of_a_fake_host_runs(repo):
-    section = (repo / "docs/reference/plugin-api.md").read_text(encoding="utf-8").split("## The contract kit")[1]
+    section = (repo / "docs/reference/plugin-common.md").read_text(encoding="utf-8").split("## The contract kit")[1]
     code = section.split("```")[1].removeprefix("python")
     assert "FakeHost(" in code
     exec(code, {})
