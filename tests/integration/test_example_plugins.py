@@ -76,10 +76,10 @@ def test_the_keys_of_the_examples_are_accepted(environ, tmp_path):
     config = tmp_path / "cronstable.yaml"
     config.write_text(
         "cluster: {backend: sqlite, sqlite: {path: lease.db, ttl: 5}}\n"
-        f"readyFile: {{file: {tmp_path}/alive}}\n"
+        f"extrasReadyFile: {{file: {tmp_path}/alive}}\n"
         "heartbeat: {url: {value: 'http://127.0.0.1/builtin'}}\n"
         "jobs:\n"
-        "  - {name: a, command: 'true', schedule: '@daily', team: billing}\n"
+        "  - {name: a, command: 'true', schedule: '@daily', extrasTeam: billing}\n"
         "  - name: b\n"
         "    command: 'true'\n"
         "    schedule: '@daily'\n"
@@ -104,8 +104,10 @@ def test_an_invalid_ttl_is_refused_with_its_location(environ, tmp_path):
 
 def test_the_example_command_runs(environ, tmp_path):
     file = tmp_path / "jobs.yaml"
-    file.write_text("jobs: [{name: a, team: billing}, {name: b, team: billing}, {name: c}]\n", encoding="utf-8")
-    done = cronstable(environ, "teams", str(file))
+    file.write_text(
+        "jobs: [{name: a, extrasTeam: billing}, {name: b, extrasTeam: billing}, {name: c}]\n", encoding="utf-8"
+    )
+    done = cronstable(environ, "extras-teams", str(file))
     assert (done.returncode, done.stdout) == (0, "billing: 2\nnobody: 1\n")
 
 
@@ -135,7 +137,7 @@ def test_a_daemon_runs_the_example_service_and_reports_to_the_example_notifier(d
     journal.touch()
     report = {"report": {"journal": {"file": str(journal)}}}
     job = {"name": "a", "command": "exit 3", "schedule": "@reboot", "onFailure": report, "onPermanentFailure": report}
-    daemon.start({"readyFile": {"file": str(mark), "interval": 0.1}, "jobs": [job]}, environ=environ)
+    daemon.start({"extrasReadyFile": {"file": str(mark), "interval": 0.1}, "jobs": [job]}, environ=environ)
     daemon.wait_until(lambda: mark.exists() and journal.read_text().count("\n") == 2, "the mark and two reports")
     daemon.stop()
     lines = [json.loads(line) for line in journal.read_text(encoding="utf-8").splitlines()]

@@ -6,7 +6,7 @@ from cronstable.testing.validator_contract import ValidatorContract, ValidatorHa
 
 JOBS = """
 jobs:
-  - {name: bill, command: ./bill, schedule: "@daily", team: billing}
+  - {name: bill, command: ./bill, schedule: "@daily", extrasTeam: billing}
   - {name: clean, command: ./clean, schedule: "@daily"}  # problem: no team
 """
 CRONTAB = "@daily ./bill  # problem: same command\n"

@@ -22,9 +22,9 @@ FILE = {"type": "string", "minLength": 1, "description": "The file to write."}
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """Add the job key ``team``, which is also allowed under ``defaults``."""
+    """Add the job key ``extrasTeam``, which is also allowed under ``defaults``."""
     team = {"type": "string", "description": "The team on call for this job.", "examples": ["billing"]}
-    yield ConfigFragment(id=f"{ID}/team", schemas={"jobs[].team": team})
+    yield ConfigFragment(id=f"{ID}/team", schemas={"jobs[].extrasTeam": team})
 
 
 @hookimpl
@@ -33,7 +33,7 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
     jobs = config.get("jobs")
     if not isinstance(jobs, Sequence):
         return
-    with_team = [isinstance(job, Mapping) and "team" in job for job in jobs]
+    with_team = [isinstance(job, Mapping) and "extrasTeam" in job for job in jobs]
     if any(with_team):
         for i, named in enumerate(with_team):
             if not named:
@@ -41,11 +41,11 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
                     path=("jobs", i, "name"),
                     message="this job has no team and others have",
                     severity=Severity.ADVISORY,
-                    hint="add `team`, or set it once under defaults",
+                    hint="add `extrasTeam`, or set it once under defaults",
                 )
 
 
-@hookimpl(optionalhook=True)  # Hosts before 2.8 lack this hook.
+@hookimpl
 def cronstable_check_jobs(jobs: Sequence[Job]) -> Iterable[Problem]:
     """Warn about a crontab line that was left behind when its job moved to YAML."""
     moved = {job.command: job.name for job in jobs if not job.options.from_crontab}
@@ -57,7 +57,7 @@ def cronstable_check_jobs(jobs: Sequence[Job]) -> Iterable[Problem]:
 
 @hookimpl
 def cronstable_services() -> Iterable[ServiceProvider]:
-    """Register the service behind the top-level key ``readyFile``."""
+    """Register the service behind the top-level key ``extrasReadyFile``."""
     schema = {
         "$id": f"{ID}/readyFile",
         "type": "object",
@@ -67,7 +67,7 @@ def cronstable_services() -> Iterable[ServiceProvider]:
         "examples": [{"file": "/run/cronstable.alive"}],
     }
     yield ServiceProvider(
-        name="readyFile", section="readyFile", factory="cronstable_extras.ready_file:make", schema=schema
+        name="extrasReadyFile", section="extrasReadyFile", factory="cronstable_extras.ready_file:make", schema=schema
     )
 
 
@@ -93,5 +93,5 @@ def parse_journal(section: Section) -> Section:
 
 @hookimpl
 def cronstable_cli_commands() -> Iterable[CliCommand]:
-    """Register ``cronstable teams``."""
-    yield CliCommand(name="teams", help="Count the jobs of each team.", target="cronstable_extras.command:teams")
+    """Register ``cronstable extras-teams``."""
+    yield CliCommand(name="extras-teams", help="Count the jobs of each team.", target="cronstable_extras.command:teams")

@@ -7,11 +7,11 @@ import click
 import yaml
 
 
-@click.command("teams")
+@click.command("extras-teams")
 @click.argument("file", type=click.File("rb"))
 def teams(file: BinaryIO) -> int:
     """Count the jobs of each team in FILE."""
     jobs = (yaml.safe_load(file) or {}).get("jobs") or []
-    for team, count in sorted(Counter(job.get("team", "nobody") for job in jobs).items()):
+    for team, count in sorted(Counter(job.get("extrasTeam", "nobody") for job in jobs).items()):
         click.echo(f"{team}: {count}")
     return 0

@@ -26,5 +26,5 @@ class ReadyFile:
                 try:
                     await host.threads.run(self._file.touch, timeout=5.0, lane="readyFile")
                 except (OSError, TimeoutError) as error:
-                    host.log.warning("readyFile: %s was not touched: %s", self._file, error or "no answer in 5 s")
+                    host.log.warning("extrasReadyFile: %s was not touched: %s", self._file, error or "no answer in 5 s")
             await host.clock.sleep(self._interval)
