@@ -146,8 +146,7 @@ class CrontabReader(Struct):
             if not line.strip() or line.lstrip().startswith("#"):
                 self._read_comment(number, line.strip())
                 continue
-            # A command keeps its bytes, as under cron. The import cannot write them into YAML.
-            if has_bad_bytes(line) and (self.for_import or not _FIRST_COLUMN.match(line)):
+            if has_bad_bytes(line) and not self._can_keep_bytes(line):
                 self._report_error(number, "not UTF-8", "save the file as UTF-8")
             elif (variable := _VARIABLE.fullmatch(line)) and not _FIRST_COLUMN.match(line):
                 self._drop_name()
@@ -157,6 +156,13 @@ class CrontabReader(Struct):
                 yield entry
             self._name = None
         self._drop_name()
+
+    def _can_keep_bytes(self, line: str) -> bool:
+        """Return True if the line's bad bytes are in its command, which keeps them as under cron."""
+        if self.for_import:  # YAML cannot hold them.
+            return False
+        entry = _ENTRY.fullmatch(line) if _FIRST_COLUMN.match(line) else None
+        return entry is not None and not has_bad_bytes(entry[1])
 
     def _read_comment(self, number: int, text: str) -> None:
         if (found := _NAME_COMMENT.fullmatch(text)) is None:
@@ -268,7 +274,7 @@ class CrontabReader(Struct):
         if not self._max_delay:
             return None
         if self._seed is None:
-            self._seed = zlib.crc32(command.encode())
+            self._seed = zlib.crc32(command.encode("utf-8", "surrogateescape"))
         return self._seed * (self._max_delay + 1) >> 32
 
     def _check_tz(self) -> None:

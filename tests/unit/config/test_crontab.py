@@ -82,13 +82,15 @@ def test_two_crontabs_of_one_name_are_refused(load_files: Any) -> None:
     assert "there is another job `crontab:1`" in format_findings(result.findings)
 
 
-def test_a_line_that_is_not_utf8_is_named(load_files: Any) -> None:
-    result = load_files({"c.cron": b"@daily echo\nA=\xff\n"}, path="c.cron", environ={"TZ": "UTC"})
+@pytest.mark.parametrize("line", [b"A=\xff", b"0 3\xff * * * echo", b"0 3\xa0* * * echo"])
+def test_a_line_that_is_not_utf8_is_named(load_files: Any, line: bytes) -> None:
+    result = load_files({"c.cron": b"@daily echo\n" + line}, path="c.cron", environ={"TZ": "UTC"})
     assert [(f.line, f.message) for f in result.findings] == [(2, "not UTF-8")]
 
 
 def test_a_command_keeps_its_bytes(load_files: Any) -> None:
-    (job,) = load_files({"c.cron": b"# B\xfcro\n@daily ls /b\xfcro\n"}, path="c.cron").config.jobs
+    crontab = b"# B\xfcro\nRANDOM_DELAY=30\n0 3 * * * ls /b\xfcro\n"
+    (job,) = load_files({"c.cron": crontab}, path="c.cron").config.jobs
     assert job.command.encode("utf-8", "surrogateescape") == b"ls /b\xfcro"
 
 
