@@ -11,7 +11,7 @@ import anyio.lowlevel
 from cronstable.leadership import CasStore
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import StoreUnavailable
-from cronstable.plugin.errors import PluginError
+from cronstable.plugin.errors import InvalidSettings, PluginError
 from cronstable.testing.history import record_event
 from cronstable.testing.kit import AsyncContractKit
 from cronstable.testing.races import Races, raise_alone, real_threads
@@ -34,7 +34,7 @@ class Harness(Protocol):
 
 @runtime_checkable
 class CutHarness(Protocol):
-    def cut(self, after: int) -> AbstractAsyncContextManager[Callable[[], bool]]: ...
+    def cut_connection(self, after: int) -> AbstractAsyncContextManager[Callable[[], bool]]: ...
 
 
 class KeyGroup:
@@ -82,12 +82,16 @@ def drop_deleted(values: Mapping[str, bytes | None]) -> dict[str, bytes]:
 
 @contextmanager
 def translate_errors(store: CasStore) -> Iterator[None]:
-    """Raise ``StoreUnavailable`` for the errors that ``CasStore`` expects of ``get`` and ``swap``."""
-    expected: tuple[type[Exception], ...] = (OSError, PluginError, *store.errors)
+    """Raise ``StoreUnavailable`` for the errors that ``CasStore`` expects. Any other fails the test."""
+    expected: tuple[type[Exception], ...] = (StoreUnavailable, OSError, InvalidSettings, PluginError, *store.errors)
     try:
         yield
     except expected as error:
         raise StoreUnavailable(repr(error)) from error
+    except Exception as error:
+        raise AssertionError(
+            f"The store raised {error!r:.200}. If that is the driver's, add it to `errors`."
+        ) from error
 
 
 @types.coroutine
@@ -270,7 +274,7 @@ class SwapContract(AsyncContractKit, suite=True):
             async with aclosing(harness.store()) as writer:
                 await group.create(writer)
                 record_event(f"the connection is cut after {step} more packets")
-                async with harness.cut(step) as was_cut:
+                async with harness.cut_connection(step) as was_cut:
                     with real_threads(), anyio.move_on_after(CUT_TIMEOUT), suppress(StoreUnavailable):
                         answer = await group.write(writer, 1)
             async with aclosing(harness.store()) as reader:

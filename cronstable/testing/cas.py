@@ -72,7 +72,7 @@ class CasServerHarness(CasHarness):
     def silence(self) -> AbstractAsyncContextManager[None]:
         return self._proxy.silence()
 
-    def cut(self, after: int) -> AbstractAsyncContextManager[Callable[[], bool]]:
+    def cut_connection(self, after: int) -> AbstractAsyncContextManager[Callable[[], bool]]:
         return self._proxy.cut(after)
 
     def connections(self) -> int:

@@ -48,8 +48,12 @@ class ShieldsTwoWrites(TransactionStore):
     """Deliberate bug: it writes ``also`` separately, and only keeps a cancellation from coming in between."""
 
     async def swap(self, key: str, old: bytes | None, new: bytes, also: _Values) -> bool:
+        is_swapped = False
         with anyio.CancelScope(shield=True):
-            return await self._write({key: old}, {key: new}) and await self._write({}, also)
+            is_swapped = await self._write({key: old}, {key: new})
+            if is_swapped:
+                await self._write({}, also)
+        return is_swapped
 
 
 class WritesAlsoFirst(TransactionStore):

@@ -1,4 +1,4 @@
-"""The names of ``cronstable.api``, and the example of each hook."""
+"""The names of ``cronstable.api`` and ``cronstable.testing``, and the example of each hook."""
 
 import ast
 import inspect
@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 import cronstable.api
+import cronstable.testing
 from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import load_plugins
 
@@ -20,10 +21,13 @@ HOOKS: dict[str, Callable[..., object]] = {
 }
 
 
-def test_every_name_is_imported_lazily_and_exported_to_type_checkers() -> None:
-    imports = [node for node in ast.parse(inspect.getsource(cronstable.api)).body if isinstance(node, ast.ImportFrom)]
+@pytest.mark.parametrize("module", [cronstable.api, cronstable.testing])
+def test_every_name_is_imported_lazily_and_exported_to_type_checkers(module) -> None:
+    imports = [node for node in ast.parse(inspect.getsource(module)).body if isinstance(node, ast.ImportFrom)]
     exported = [alias.name for node in imports for alias in node.names if node.is_lazy and alias.asname == alias.name]
-    assert sorted(exported) == cronstable.api.__all__
+    assert sorted(exported) == module.__all__
+    for name in exported:
+        getattr(module, name)
 
 
 def test_the_api_has_no_other_name() -> None:

@@ -149,6 +149,18 @@ def test_a_pipeline_without_a_transaction_is_caught(proxy):
         run_on_a_socket(TransactionStore, find_check(SwapContract, "cut_connection"), proxy, pipelines=True)
 
 
+def test_an_error_that_the_store_does_not_list_is_named(proxy):
+    class Unlisted(TransactionStore):
+        async def swap(self, *arguments):
+            try:
+                return await super().swap(*arguments)
+            except OSError:
+                raise EOFError from None
+
+    with pytest.raises(AssertionError, match=r"EOFError.*add it to `errors`"):
+        run_on_a_socket(Unlisted, find_check(SwapContract, "cut_connection"), proxy)
+
+
 def test_each_bug_is_tried_and_each_check_catches_one():
     cases = CAUGHT_WITHOUT_A_SERVER + CAUGHT_IN_THREADS + CAUGHT_ON_A_SOCKET
     assert {bug for bug, _, _ in cases} == set(PLANTED_CAS_BUGS)
