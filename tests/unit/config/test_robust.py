@@ -68,7 +68,7 @@ def _load_is_consistent(path: Path, plugins: Plugins) -> None:
 
 def with_validator(plugins, function):
     info = PluginInfo("acme", "acme-rules", "1.0", "acme", builtin=False)
-    validator = SimpleNamespace(function=function, wrapper=False, hookwrapper=False, tryfirst=False, trylast=False)
+    validator = SimpleNamespace(function=function, wrapper=False, tryfirst=False, trylast=False)
     return structs.replace(plugins, validators=Validators([(info, validator)]))
 
 
