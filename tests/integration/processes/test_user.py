@@ -208,12 +208,13 @@ class Sink:
     async def ready(self, run_id): pass
 
 async def main():
+    # This imports modules, which the other user may not be able to read.
+    schedule = Schedule.parse("@yearly", job_name="j", zone=UTC)
     groups, uid = json.loads(sys.argv[1])
     os.setgroups(groups)
     if uid:
         os.setgid(uid)
         os.setuid(uid)
-    schedule = Schedule.parse("@yearly", job_name="j", zone=UTC)
     job = Job("j", "id -un; id -G", schedule, JobOptions(user="nobody", capture_stdout=True))
     environ = {"PATH": "/bin:/usr/bin"}
     clock, threads = SystemClock(), ThreadLanes()
