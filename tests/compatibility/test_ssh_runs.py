@@ -1,34 +1,27 @@
-"""The SSH runners of each release since 2.6 and of the work tree take over each other's runs on a real sshd."""
+"""The SSH runners of the last release and of the work tree take over each other's runs on a real sshd."""
 
 import runpy
 import sys
 from collections import defaultdict
-from itertools import dropwhile
 from pathlib import Path
 
 import pytest
 
 from cronstable.api import RunEnd, RunnerUnavailable
-from tests.conftest import LAST_RELEASE, RELEASES
+from tests.conftest import LAST_RELEASE
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 CONFTEST = str(Path(__file__).parents[2] / "plugins/cronstable-ssh/tests/conftest.py")
 CURRENT = runpy.run_path(CONFTEST)
-VERSIONS = [*dropwhile(lambda version: version != "2.6.0", RELEASES)]
 WAIT = "touch began; until [ -e go ]; do sleep 0.1; done"
-
-
-def list_cases(first, *later):
-    """Return the releases as parameters. CI takes the first and the last."""
-    return [first, *(pytest.param(each, marks=() if each == LAST_RELEASE else pytest.mark.release) for each in later)]
 
 
 def unload_plugin():
     return {name: sys.modules.pop(name) for name in [*sys.modules] if name.startswith("cronstable_ssh")}
 
 
-@pytest.fixture(scope="module", params=list_cases(*VERSIONS))
+@pytest.fixture(scope="module", params=[LAST_RELEASE])
 def released(request, export_release):
     """The same test support, on the plugin of a release."""
     source, current = export_release(request.param) / "plugins/cronstable-ssh/src", unload_plugin()
@@ -82,7 +75,6 @@ async def test_a_cancel_ends_all_steps(site, order):
     assert (end.exit_code, end.interrupted, db1.find("began")) == (143, True, [])
 
 
-@pytest.mark.parametrize("released", list_cases(*VERSIONS)[1:], indirect=True)
 async def test_the_start_and_the_end_of_a_long_output_are_read_as_by_the_release(site, monkeypatch):
     monkeypatch.setattr("cronstable.process.transfer_limit.MAX_LAG", float("inf"))
     old, new, _ = site
@@ -104,19 +96,8 @@ async def test_a_long_output_of_2_6_is_read_whole(site, monkeypatch):
     assert (end, len(output["stdout"])) == (RunEnd(), 17_000_000)
 
 
-@pytest.mark.parametrize("released", ["2.6.0"], indirect=True)
-async def test_2_6_notices_a_timeout_and_the_parts_that_it_cannot_read(site):
-    old, new, _ = site
-    runner = new.runner("trap 'head -c 5000000 /dev/zero; exit 0' TERM; sleep 700")
-    handle = await runner.start(new.request(options={"execution_timeout": 5}))
-    end, _ = await old.follow(old.runner(), handle)
-    assert (end.interrupted, bool(end.missing_output)) == (True, True)
-
-
-@pytest.mark.parametrize("released", list_cases(*VERSIONS[1:]), indirect=True)
 @pytest.mark.parametrize("order", [1, -1], ids=["upgrade", "downgrade"])
 async def test_a_night_is_found_and_runs_once(site, order):
-    """2.7 knows no site. Since 2.8, the name of a night's folder has the site's digits."""
     old, new, db1 = site
     first, second = (old, new)[::order]
     request = new.request_night("production", "run-1")

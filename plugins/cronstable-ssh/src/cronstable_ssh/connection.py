@@ -1,12 +1,10 @@
 """One process of OpenSSH's client, with a shell at its other end."""
 
-import asyncio
 import os
 import re
 import signal
-import socket
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -51,10 +49,11 @@ _NOISE: Final = re.compile(
 class Connection:
     """A login. The caller limits the time of each read and write."""
 
-    def __init__(self, process: Process, stdin: socket.socket) -> None:
+    def __init__(self, process: Process) -> None:
+        assert process.stdin is not None
         assert process.stdout is not None
         assert process.stderr is not None
-        self._process, self._input, self._errors = process, stdin, process.stderr
+        self._process, self._input, self._errors = process, process.stdin, process.stderr
         self._output = BufferedByteReceiveStream(process.stdout)
         self._skipped = b""  # the last line since an answer, with which ``nologin`` gives its reason
 
@@ -64,24 +63,19 @@ class Connection:
         config = () if config_file is None else ("-F", config_file)
         argv = ("ssh", *config, *(f"-o{option}" for option in _OPTIONS), "--", target, _LOGIN)
         try:
-            # With a pipe, asyncio of Python 3.11.2 logs a traceback for a write to a client that has just ended.
-            ours, theirs = socket.socketpair()
             # A cancelled call would hide whether the client has logged in.
-            with theirs, ExitStack() as on_error, anyio.CancelScope(shield=True):
-                on_error.enter_context(ours).setblocking(False)
-                env = {**environ, **_VARIABLES}
-                process = await anyio.open_process(argv, stdin=theirs.fileno(), env=env, start_new_session=True)
-                on_error.pop_all()
+            with anyio.CancelScope(shield=True):
+                process = await anyio.open_process(argv, env={**environ, **_VARIABLES}, start_new_session=True)
         except FileNotFoundError:
             raise RunnerUnavailable("the daemon's PATH has no `ssh`, so install openssh-client") from None
         except OSError as error:
             raise RunnerUnavailable(f"the daemon cannot run `ssh`: {error.strerror}") from None
-        return cls(process, ours)
+        return cls(process)
 
     async def send(self, data: bytes) -> None:
         """Write to the shell. A broken connection shows at the next read."""
-        with suppress(OSError):
-            await asyncio.get_running_loop().sock_sendall(self._input, data)
+        with suppress(OSError, anyio.BrokenResourceError, anyio.ClosedResourceError):
+            await self._input.send(data)
 
     async def expect(self, *words: str) -> tuple[str, str]:
         """Skip to a line that begins with one of ``words``. Return that word and the rest, or blanks at the end."""
@@ -143,7 +137,6 @@ class Connection:
         if self._process.returncode is None:
             with suppress(ProcessLookupError, PermissionError):
                 os.killpg(self._process.pid, signal.SIGKILL)
-        self._input.close()
         with anyio.move_on_after(EXIT_TIMEOUT, shield=True):
             await self._process.aclose()
 

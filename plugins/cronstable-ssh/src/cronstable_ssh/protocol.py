@@ -35,7 +35,7 @@ class Handle(Struct, frozen=True):
     @classmethod
     def of(cls, target: str, occurrence: Occurrence, note: str = "", site: str = "") -> Handle:
         """Return the handle that an attempt has on ``target``. Without a site, it has the attempt's plain name."""
-        # Release 2.7 follows only a handle that has nothing but hex digits before the attempt.
+        # The folder's name is stored, and has nothing but hex digits before the attempt.
         suffix = hashlib.sha256(site.encode(errors="replace")).hexdigest()[:8] if site else ""
         return cls(target, f"{occurrence.id}{suffix}-{occurrence.attempt}", note)
 

@@ -120,8 +120,7 @@ class SshRunner:
             cleans = "yes" if self._logins.take_cleanup(run.target, self._settings.config_file) else "no"
             run_id = request.variables.get("CRONSTABLE_RUN_ID", "")
             limits = format_time(job.execution_timeout), format_time(job.kill_timeout)
-            plain = Handle.of(run.target, request.occurrence).name
-            arguments = (command, _list_streams(job), run.note, math.ceil(left), cleans, run_id, *limits, plain)
+            arguments = (command, _list_streams(job), run.note, math.ceil(left), cleans, run_id, *limits)
             self._heard_at = self._now()
             with anyio.move_on_after(left):
                 await connection.send(format_request("start", run, *arguments))
@@ -136,7 +135,7 @@ class SshRunner:
         elif word == "exists":
             raise RunnerUnavailable(
                 f"another daemon has started this occurrence on {run.target}; "
-                "if it belongs to another site, upgrade both sites and give each its own `ssh.deploymentId`"
+                "if it belongs to another site, give each site its own `ssh.deploymentId`"
             )
 
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:

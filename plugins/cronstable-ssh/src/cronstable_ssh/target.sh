@@ -20,8 +20,8 @@
 #   stdout.pipe, stderr.pipe     the pipes to which the command writes
 #   stdout.state, stderr.state   once the stream has ended: "none", "some", or "cut" if it could not be stored
 #
-# Release 2.6 writes and reads only the first parts, and the first three words of a result. It has no mark and no killer.
-# Release 2.7 removes the mark at the end. Both know only a run's plain name, which has no site.
+# A folder of release 2.6 has only the first parts, the first three words of a result, and no mark. An ended run of 2.7
+# has no mark either. The folders of both have the run's plain name, which has no site.
 
 # Sets $value to the line in the file $1. Fails if it is blank.
 get() {
@@ -163,7 +163,7 @@ do_supervise() {
   if get cancelled; then
     took=- cancelled=$value
     while is_alive killer; do pause 0.2; done
-    # The killer may have died, and a cancel of 2.6 has none.
+    # The killer may have died.
     (end_run yes "$3")
     while is_alive killer; do pause 0.2; done
     read_clock
@@ -249,7 +249,7 @@ wait_for_output() {
 # -- the daemon's requests ---------------------------------------------------------------------------------------------
 
 # Starts the shell code $1, and follows it. The daemon sets $script, and the login sets $cronstable_login.
-# Arguments: CODE STREAMS NOTE SECONDS-SINCE-LOGIN CLEAN-UP RUN-ID TIMEOUT GRACE PLAIN-NAME
+# Arguments: CODE STREAMS NOTE SECONDS-SINCE-LOGIN CLEAN-UP RUN-ID TIMEOUT GRACE
 do_start() {
   [ "$5" = no ] || clean_up </dev/null >/dev/null &
   identify $$ || refuse "it has no /proc of Linux"
@@ -264,11 +264,6 @@ do_start() {
   read_clock
   [ $((now / 100 - ${cronstable_login%.*})) -le "$4" ] || undo "the start reached it too late"
   unset cronstable_login
-  if ! link_plain_name "${folder%/*}/$9"; then
-    rm -rf "$folder"
-    echo exists
-    exit
-  fi
   # The second setsid leads a process group, so it forks. The substitution ends when the supervisor closes its output.
   error=$(printf %s "$1" | setsid setsid /bin/sh "$folder/script" supervise "$folder" "$2" "$7" "$8" 2>&1)
   # The supervisor removes its file only after the run.
@@ -286,18 +281,6 @@ create_files() {
   mkfifo stdout.pipe stderr.pipe
 }
 
-# Links $1 to the run's folder, unless another site has that link. A daemon of 2.7 then finds the run, and does not start
-# it again. Fails if such a daemon has started it.
-link_plain_name() {
-  [ "$1" != "$folder" ] || return 0
-  ln -sT "${folder##*/}" "$1"
-  ! is_real_folder "$1"
-}
-
-is_real_folder() {
-  [ -d "$1" ] && [ ! -L "$1" ]
-}
-
 refuse() {
   printf 'refused %s\n' "$1"
   exit
@@ -313,6 +296,7 @@ clean_up() {
   find "${folder%/*}/" -mindepth 1 -maxdepth 1 -type d -mmin +2880 | while read -r folder; do
     is_active || rm -rf "$folder"
   done
+  # The previous release links the plain name of a run to its folder.
   for link in "${folder%/*}"/*; do
     [ -L "$link" ] && [ ! -e "$link" ] && rm -f "$link"
   done
@@ -349,11 +333,7 @@ watch() {
 read_status() {
   # In this order, a run that ends meanwhile neither looks lost nor loses its last output.
   if ! is_active; then status=lost; elif get cancelled; then status=ending; else status=alive; fi
-  if get result; then
-    status="ended $value"
-    # A supervisor of 2.6 does not wait for the killer.
-    is_alive killer && status=ending
-  fi
+  if get result; then status="ended $value"; fi
   [ -d "$folder" ] || status=unknown
   for part in $(cd "$folder" && stat -c %n=%s stdout stderr std???.[0-9]*); do status="$status $part"; done
 }
@@ -386,7 +366,7 @@ do_find() {
     get mark && [ "$value" = "$1" ] && print_found && return
   done
   folder=$plain
-  if is_real_folder "$folder"; then print_found; else echo unknown; fi
+  if [ -d "$folder" ] && [ ! -L "$folder" ]; then print_found; else echo unknown; fi
 }
 
 print_found() {
