@@ -14,15 +14,20 @@ from tests.architecture import surface
 from tests.architecture.surface import find_breaks, keep_documented, parse_surface, read_surface
 from tests.conftest import LAST_RELEASE
 
-REMOVED = [
-    "testing.clock.T",
-    "testing.election_contract.T",
-    "testing.faults.T",
-    "testing.host.T",
-    "testing.races.T",
-    "testing.races.U",
+REMOVED = """
+    api.Bounded api.Claimant api.Hasty api.Locking api.Rehearsable api.Tally api.JobTally api.NotifierTally
+    api.JobOptions.overridden
+    testing.fixtures.door testing.lease_contract.shown testing.state_contract.written
+    testing.state_contract.StateStoreContract.crowd
+    testing.clock.T testing.election_contract.T testing.faults.T testing.host.T testing.races.T testing.races.U
+"""
+"""The changelog names their successors. The type variables in the last line only share a letter with a page's text."""
+CHANGED_CALLS = [
+    "api.JobOptions",
+    "testing.claims_contract.ClaimLogContract.succeeded",
+    "testing.state_contract.open_store",
 ]
-"""Type variables that no page names. The kit's generic functions declare their own."""
+"""These have lost the argument ``overridden`` or ``door``."""
 
 
 @pytest.fixture(scope="module")
@@ -32,8 +37,11 @@ def frozen():
     return parse_surface(path.read_text())
 
 
-def test_nothing_that_a_release_made_public_is_broken(frozen):
-    assert sorted(find_breaks(frozen, read_surface())) == [f"{name}: removed" for name in REMOVED]
+def test_nothing_that_a_release_has_documented_is_broken(frozen):
+    breaks = [line.split(": ") for line in find_breaks(frozen, read_surface())]
+    removed = {name for name, what in breaks if what == "removed"}
+    assert {name for name in removed if name.rpartition(".")[0] not in removed} == set(REMOVED.split())
+    assert {name for name, _ in breaks} - removed == set(CHANGED_CALLS)
 
 
 @pytest.mark.integration
