@@ -50,7 +50,8 @@ MAJORITY = re.compile(r"(<!-- how often a majority is up -->\n).*?(<!-- end -->)
 UPTIMES = (0.9, 0.99, 0.999)
 """Fractions of the time that a single node is up."""
 HOURS_PER_YEAR = 8760
-FILE = re.compile(r"(<!-- file: (\S+) -->\n```\w+\n).*?```\n", re.DOTALL)
+FILE = re.compile(r"(<!-- file: (\S+) ([\w ]*)-->\n```\w+\n).*?```\n", re.DOTALL)
+"""Shows a file. Names after the path select some of its top-level classes and functions."""
 HOOK = re.compile(r"(<!-- hook: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 OTHER_NAMES = re.compile(r"(<!-- other names -->\n).*?(<!-- end -->)", re.DOTALL)
 NAMES = re.compile(r"(<!-- names: (\S+) ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
@@ -195,7 +196,7 @@ def list_described_names() -> Iterator[str]:
     for page in DOCS.glob("reference/plugin-*.md"):
         text = page.read_text(encoding="utf-8")
         for match in NAMES.finditer(text):
-            yield from (path.rpartition(".")[2] for path in match[3].split())
+            yield from match[3].split()
         for match in ALIASES.finditer(text):
             yield from match[2].split()
 
@@ -239,7 +240,9 @@ def _describe_name(path: str) -> str:
     module, _, name = path.rpartition(".")
     node = ast.parse(inspect.getsource(pkgutil.resolve_name(f"{module}:{name}"))).body[0]
     assert isinstance(node, ast.ClassDef | ast.FunctionDef)
-    head, methods = [f"from {module} import {name}"], []
+    # The entry page names `cronstable.api` once for all its names.
+    head = [] if module == "cronstable.api" else [f"from {module} import {name}"]
+    methods = []
     if isinstance(node, ast.FunctionDef):
         head.append(_format_signature(node))
     for member in node.body[1:] if isinstance(node, ast.ClassDef) else ():
@@ -252,7 +255,8 @@ def _describe_name(path: str) -> str:
         elif not member.name.startswith("_") and (text := ast.get_docstring(member)):
             methods.append(f"**`{_format_signature(member)}`**\n\n{text}")
     code = "\n".join(f"    {line}" for line in head)
-    return "\n\n".join([f"### {name}", code, ast.get_docstring(node) or "", *methods, ""]).replace("``", "`")
+    paragraphs = [f"### {name}", code, ast.get_docstring(node), *methods]
+    return "".join(f"{paragraph}\n\n" for paragraph in paragraphs if paragraph).replace("``", "`")
 
 
 def _format_signature(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
@@ -264,7 +268,19 @@ def _format_signature(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
 
 
 def _render_code(match: re.Match[str]) -> str:
-    return f"{match[1]}{(DOCS.parent / match[2]).read_text(encoding='utf-8')}```\n"
+    code = (DOCS.parent / match[2]).read_text(encoding="utf-8")
+    if names := match[3].split():
+        code = "\n\n".join(_extract_definition(code, name) for name in names)
+    return f"{match[1]}{code}```\n"
+
+
+def _extract_definition(code: str, name: str) -> str:
+    """Return the lines of a top-level class or function, with its decorators."""
+    for node in ast.parse(code).body:
+        if isinstance(node, ast.ClassDef | ast.FunctionDef) and node.name == name:
+            first = min(one.lineno for one in [node, *node.decorator_list])
+            return "".join(code.splitlines(keepends=True)[first - 1 : node.end_lineno])
+    raise LookupError(f"the file does not define {name}")
 
 
 def _render_metrics(match: re.Match[str]) -> str:

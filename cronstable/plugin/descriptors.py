@@ -36,7 +36,7 @@ class Capability(StrEnum):
     OCCURRENCE_CLAIMS = "occurrence-claims"
     """The store implements ``ClaimLog``."""
     LARGE_CLAIM_LOG = "large-claim-log"
-    """The claim log holds 16 MiB or more. Without this, the host keeps it small enough for a Kubernetes Lease."""
+    """The claim log holds 16 MiB or more, so waiting runs get 4 MiB and not 80 KiB. Claims take the same room."""
     REBOOT_MARKS = "reboot-marks"
     """The store implements ``RebootMarks``."""
     SPREAD = "spread"

@@ -92,6 +92,15 @@ def test_the_keys_of_the_examples_are_accepted(environ, tmp_path):
     assert "cronstable-extras" in done.stderr
 
 
+def test_the_notify_section_of_the_guide_is_accepted(environ, tmp_path):
+    guide = (REPO / "docs/plugins/extensions.md").read_text(encoding="utf-8")
+    (section,) = [block for block in guide.split("\n\n") if block.startswith("    notify:")]
+    config = tmp_path / "cronstable.yaml"
+    config.write_text(f"{section}\n    cluster: {{backend: sqlite, sqlite: {{path: lease.db}}}}\n", encoding="utf-8")
+    done = cronstable({**environ, "CHAT_TOKEN": "sesame"}, "--validate-config", "-c", str(config))
+    assert done.returncode == 0, done.stderr
+
+
 def test_an_invalid_ttl_is_refused_with_its_location(environ, tmp_path):
     config = tmp_path / "cronstable.yaml"
     config.write_text("cluster:\n  backend: sqlite\n  sqlite:\n    path: lease.db\n    ttl: 1\n", encoding="utf-8")

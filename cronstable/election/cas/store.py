@@ -59,7 +59,7 @@ class CasStore(ABC):
 
     Implement ``get`` and ``swap``. ``watch``, ``read_time``, ``check`` and ``aclose`` are optional. Keys are short
     ASCII names such as ``lease``; add your own prefix for each election. Never let a key expire. Values of 256 KiB
-    must fit.
+    must fit. The claim log grows with the rate of runs, and the host sets no limit on all values together.
 
     Calls can overlap, and each can be cancelled. List the driver's exceptions in ``errors`` to have them reported as
     ``StoreUnavailable``. Their text is logged. The constructor must not do I/O.

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.testing.validator_contract import ValidatorContract, ValidatorHarness
+from cronstable.testing import ValidatorContract, ValidatorHarness
 
 JOBS = """
 jobs:

@@ -1,4 +1,4 @@
-"""The hook of the ``chat`` reporter. The notifier is imported only if a section uses it."""
+"""The hook of the ``chat`` reporters. A notifier is imported only if a section uses it."""
 
 from collections.abc import Iterable
 
@@ -34,5 +34,7 @@ def parse(section: Section) -> Section:
 
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
-    """Register ``chat`` as a key of each ``report`` section."""
+    """Register ``chat`` and ``chatLeader`` as keys of each ``report`` section."""
     yield NotifierBackend(name="chat", factory="cronstable_chat.notifier:Chat", schema=SCHEMA, parse=parse)
+    schema = {**SCHEMA, "$id": "https://example.org/cronstable-chat/report.chatLeader.json"}
+    yield NotifierBackend(name="chatLeader", factory="cronstable_chat.leader:LeaderChat", schema=schema, parse=parse)
