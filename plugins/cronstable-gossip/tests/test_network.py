@@ -798,7 +798,6 @@ async def test_a_timed_out_request_closes_its_connection(pki: Pki) -> None:
 
 @pytest.mark.parametrize("path", ["/peer", "/decisions?job=a&limit=1"])
 async def test_responses_are_compressed_and_not_chunked(pki, path):
-    """Nodes of version 2.0.0 reject chunked responses."""
     async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, _, client_node):
         answer = await client_node._request(client_node._client, "GET", 0, path, {}, timeout=TIMEOUT)
     assert "Transfer-Encoding" not in answer.headers
