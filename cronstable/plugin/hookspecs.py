@@ -263,5 +263,5 @@ def cronstable_cli_commands() -> Iterable[CliCommand]:
 
         @hookimpl
         def cronstable_cli_commands():
-            yield CliCommand(name="drain", help="Stop starting jobs.", target="cronstable_drain:command")
+            yield CliCommand(name="team-report", help="List the jobs of a team.", target="cronstable_team:command")
     """

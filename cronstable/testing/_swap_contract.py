@@ -12,6 +12,7 @@ from cronstable.leadership import CasStore
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.errors import InvalidSettings, PluginError
+from cronstable.system.clock import SystemClock
 from cronstable.testing.history import record_event
 from cronstable.testing.kit import AsyncContractKit
 from cronstable.testing.races import Races, raise_alone, real_threads
@@ -249,7 +250,7 @@ class SwapContract(AsyncContractKit, suite=True):
                 while not is_done.is_set():
                     with suppress(StoreUnavailable):
                         await group.read(reader, problem)
-                    await anyio.sleep(0.0003)
+                    await SystemClock().sleep(0.0003)
 
     async def test_a_cancelled_swap_is_whole_or_absent(self, harness: Harness) -> None:
         """The host cancels a ``swap`` at its deadline, and a node can crash at any time."""
