@@ -1,6 +1,7 @@
 """The hook of the ``chat`` reporters. A notifier is imported only if a section uses it."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from cronstable.api import InvalidSettings, NotifierBackend, Problem, Section, hookimpl
 
@@ -35,6 +36,7 @@ def parse(section: Section) -> Section:
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
     """Register ``chat`` and ``chatLeader`` as keys of each ``report`` section."""
-    yield NotifierBackend(name="chat", factory="cronstable_chat.notifier:Chat", schema=SCHEMA, parse=parse)
+    chat = NotifierBackend(name="chat", factory="cronstable_chat.notifier:Chat", schema=SCHEMA, parse=parse)
+    yield chat
     schema = {**SCHEMA, "$id": "https://example.org/cronstable-chat/report.chatLeader.json"}
-    yield NotifierBackend(name="chatLeader", factory="cronstable_chat.leader:LeaderChat", schema=schema, parse=parse)
+    yield replace(chat, name="chatLeader", factory="cronstable_chat.leader:LeaderChat", schema=schema)
