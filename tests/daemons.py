@@ -36,7 +36,6 @@ from cronstable.config import load
 from cronstable.cron.expression import Schedule
 from cronstable.daemon.assembly import assemble
 from cronstable.daemon.dependencies import Dependencies
-from cronstable.daemon.features import import_features
 from cronstable.daemon.host import Seams
 from cronstable.election import manager
 from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH, INIT_STAT_PATH
@@ -61,7 +60,6 @@ DUE = 1_800_000_000
 OPERATOR = Actor("operator", "test")
 REPORT = {"report": {"shell": {"command": "true"}}}
 """The section of a hook whose messages arrive in ``Fleet.messages``."""
-FEATURE_FOLDERS = tuple(feature.__module__.split(".")[1] for feature in import_features())
 
 get_plugins = cache(lambda: load_plugins({}))
 _CURRENT_NODE = ContextVar("node")
@@ -386,7 +384,6 @@ class Node:
         return Dependencies(
             seams=seams,
             plugins=self.fleet.plugins,
-            features=self.fleet.features,
             make_election=self.make_election,
             make_service=self.make_service,
             make_notifier=lambda *_: self,
@@ -633,7 +630,6 @@ class Fleet:
 
     node_class = Node
     clock_moves = False
-    features = tuple(import_features())
 
     def __init__(self, *jobs, election=None, state=None, at=DUE - 8, lasts=0.0, **sections):
         self.jobs, self.sections, self.election, self.state = list(jobs), sections, election, state

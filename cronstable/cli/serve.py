@@ -26,7 +26,6 @@ from cronstable.config.model import StateConfig
 from cronstable.config.shares import load_at_start
 from cronstable.daemon.assembly import assemble
 from cronstable.daemon.dependencies import Dependencies, Supervisor
-from cronstable.daemon.features import import_features
 from cronstable.daemon.host import Seams
 from cronstable.daemon.identity import list_daemon_names
 from cronstable.daemon.instance_lock import InstanceLock
@@ -175,7 +174,6 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
             node_files=StateDirectoryFiles(os.environ, options.path),
         ),
         plugins=plugins,
-        features=import_features(),
         make_election=factory.election,
         make_service=factory.service,
         make_notifier=factory.notifier,

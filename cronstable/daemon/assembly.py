@@ -1,25 +1,52 @@
-"""Builds a daemon from the core and the features. It lists the core's run observers, and the calls of each phase."""
+"""Builds a daemon from the engine and the features. It lists the run observers, and the calls of each phase."""
+
+from collections.abc import Sequence
+from typing import Any
 
 from cronstable.config import Config, LoadResult
 from cronstable.daemon.components.build import build_components
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.daemon import Daemon
 from cronstable.daemon.dependencies import Dependencies
-from cronstable.daemon.features import Features
+from cronstable.daemon.features import Feature
 from cronstable.daemon.host import DaemonAccess
 from cronstable.daemon.phases import Phases, Step
 from cronstable.engine.journal.observer import RunObserver
+from cronstable_builtin.audit.feature import AuditFeature
+from cronstable_builtin.cluster_view.feature import ClusterViewFeature
+from cronstable_builtin.control.feature import ControlFeature
+from cronstable_builtin.cron_lines.feature import CronLinesFeature
+from cronstable_builtin.leaseless.feature import LeaselessFeature
+from cronstable_builtin.monitors.feature import MonitorsFeature
+from cronstable_builtin.repairs.feature import RepairsFeature
 
 
 def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     """Build a daemon for ``config``. Call this on the event loop that will run the daemon."""
     parts = build_components(first, config, deps)
-    features = Features(parts, deps)
-    daemon = Daemon(deps, parts, features, list_phases(parts, features.list_phases()))
+    view = ClusterViewFeature(parts)
+    leaseless = LeaselessFeature(parts, view)
+    monitors = MonitorsFeature(parts, deps, view)
+    audit = AuditFeature(parts, view)
+    repairs = RepairsFeature(parts, view, audit)
+    control = ControlFeature(parts, view, monitors, repairs)
+    cron_lines = CronLinesFeature(parts, deps)
+    features = [view, leaseless, monitors, audit, repairs, control, cron_lines]
+    parts.advisers.bind(
+        occurrences=leaseless.rollout,
+        overlap=leaseless.former_owners,
+        results=leaseless.other_owners,
+        streams=monitors.stream_watch,
+        undone=audit.undone_list,
+        retries=repairs.repairs,
+        dates=repairs.dates,
+        cron=cron_lines.ends,
+    )
+    daemon = Daemon(deps, parts, features, list_phases(parts, join_phases(features)))
     parts.observers.subscribe(*list_observers(parts, features))
     access = DaemonAccess(
         daemon.snapshot,
-        parts.adviser_registry.commands.do,
+        control.commands.do,
         parts.run_recorder.decisions,
         parts.run_history.runs,
         parts.state_client.names,
@@ -30,8 +57,8 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     return daemon
 
 
-def list_observers(parts: Components, features: Features) -> list[RunObserver]:
-    """Return the observers of the core and the features. Their order does not matter, and a test shuffles it."""
+def list_observers(parts: Components, features: Sequence[Feature]) -> list[RunObserver]:
+    """Return the observers of the engine and the features. Their order does not matter, and a test shuffles it."""
     return [
         parts.run_claims,
         parts.lease_guard,
@@ -62,8 +89,18 @@ def list_observers(parts: Components, features: Features) -> list[RunObserver]:
         parts.metrics_collector,
         parts.alert_sender,
         parts.report_sender,
-        *features.list_observers(),
+        *(observer for feature in features for observer in feature.list_observers()),
     ]
+
+
+def join_phases(features: Sequence[Feature]) -> Phases:
+    """Return the calls of all features. A feature comes after those that it needs, but flushes before them."""
+    all_phases = [feature.list_phases() for feature in features]
+    joined: dict[str, list[Any]] = {}
+    for name in Phases.__struct_fields__:
+        in_order = reversed(all_phases) if name == "flush_steps" else all_phases
+        joined[name] = [call for phases in in_order for call in getattr(phases, name)]
+    return Phases(**joined)
 
 
 def list_phases(parts: Components, added: Phases) -> Phases:

@@ -16,7 +16,7 @@ from cronstable.config import Config, LoadResult
 from cronstable.config.format import format_advisories
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies, Phase
-from cronstable.daemon.features import Features, SnapshotFields
+from cronstable.daemon.features import Feature, SnapshotFields
 from cronstable.daemon.phases import Phases, Step
 from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
@@ -34,7 +34,7 @@ FORCED_DRAIN_TIMEOUT: Seconds = 10.0
 class Daemon:
     """Starts, reloads and stops the components that ``assemble`` has connected."""
 
-    def __init__(self, deps: Dependencies, parts: Components, features: Features, phases: Phases) -> None:
+    def __init__(self, deps: Dependencies, parts: Components, features: Sequence[Feature], phases: Phases) -> None:
         self.host = parts.daemon_host
         self._deps = deps
         self._parts = parts
@@ -323,10 +323,11 @@ class Daemon:
         # A stopping node has left its waiting attempts and its pools to the next leader.
         has_left = self._loaded.stopping and self._loaded.config.cluster is not None
         waiting, pools = ({}, {}) if has_left else parts.admission_controller.describe()
-        fields = SnapshotFields(next_fires=parts.scheduler.next_fires())
+        added = SnapshotFields(next_fires=parts.scheduler.next_fires())
         if warning := parts.pause_copier.warning:
-            fields.warnings = {"pause-warning": warning}
-        added = self._features.fill_snapshot(fields)
+            added.warnings = {"pause-warning": warning}
+        for feature in reversed(self._features):
+            feature.fill_snapshot(added)
         return HostSnapshot(
             version=__version__,
             node_name=self._loaded.node,

@@ -40,8 +40,6 @@ class Dependencies(Struct, frozen=True, kw_only=True):
 
     seams: Seams
     plugins: Plugins
-    features: Sequence[type]
-    """The classes of the daemon's features. See ``features.py``."""
     make_election: MakeElection
     make_service: MakeService
     make_notifier: MakeNotifier

@@ -73,17 +73,6 @@ COMMAND_NAMES = frozenset(
 )
 """The names of all built-in commands, which no plugin can have. A test compares them with ``cli/registry.py``."""
 
-FEATURES: tuple[str, ...] = (
-    "cronstable_builtin.cluster_view.feature:ClusterViewFeature",
-    "cronstable_builtin.leaseless.feature:LeaselessFeature",
-    "cronstable_builtin.monitors.feature:MonitorsFeature",
-    "cronstable_builtin.audit.feature:AuditFeature",
-    "cronstable_builtin.repairs.feature:RepairsFeature",
-    "cronstable_builtin.control.feature:ControlFeature",
-    "cronstable_builtin.cron_lines.feature:CronLinesFeature",
-)
-"""The plugins that only the daemon loads, each after those that it needs. ``daemon/features.py`` has their hooks."""
-
 
 def is_installed(module: str) -> bool:
     """Return False for a module of ``cronstable_builtin`` if that whole package is absent."""

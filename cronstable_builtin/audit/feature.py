@@ -5,9 +5,8 @@ from functools import partial
 from attrs import evolve
 
 from cronstable.daemon.components.components import Components
-from cronstable.daemon.features import SnapshotFields, feature_hook
+from cronstable.daemon.features import Feature, SnapshotFields
 from cronstable.daemon.phases import Phases
-from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.dismissing import Dismissing
 from cronstable_builtin.audit.drop_reporter import DropReporter
@@ -29,7 +28,7 @@ from cronstable_builtin.audit.unrecorded import UnrecordedWatch
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 
 
-class AuditFeature:
+class AuditFeature(Feature):
     """The components that read the past of jobs, and keep the list of undone occurrences."""
 
     def __init__(self, core: Components, view: ClusterViewFeature) -> None:
@@ -177,11 +176,9 @@ class AuditFeature:
             clock=core.clock,
         )
 
-    @feature_hook
     def list_observers(self) -> list[RunObserver]:
         return [self.undone_list, self._drop_reporter, self.rollbacks, self._stored_order]
 
-    @feature_hook
     def list_phases(self) -> Phases:
         return Phases(
             service_loops=[self._undone_watch.run],
@@ -195,11 +192,6 @@ class AuditFeature:
             ],
         )
 
-    @feature_hook
-    def list_advisers(self) -> list[Adviser]:
-        return [self.undone_list]
-
-    @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.histories = self.cluster_histories
         fields.undone, fields.blocked_jobs = self.undone_list.views

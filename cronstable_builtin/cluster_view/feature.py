@@ -3,7 +3,7 @@
 from functools import partial
 
 from cronstable.daemon.components.components import Components
-from cronstable.daemon.features import SnapshotFields, feature_hook
+from cronstable.daemon.features import Feature, SnapshotFields
 from cronstable.daemon.phases import Phases
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.system.shared_call import SharedCall
@@ -32,7 +32,7 @@ from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExcha
 from cronstable_builtin.cluster_view.statuses.transports import StatusMessage
 
 
-class ClusterViewFeature:
+class ClusterViewFeature(Feature):
     """The components that share this node's work with the other nodes, and read theirs."""
 
     def __init__(self, core: Components) -> None:
@@ -191,11 +191,9 @@ class ClusterViewFeature:
             handlers=self.request_handlers,
         )
 
-    @feature_hook
     def list_observers(self) -> list[RunObserver]:
         return [self._run_sharing]
 
-    @feature_hook
     def list_phases(self) -> Phases:
         sharing, statuses = self._run_sharing, self.status_exchange
         return Phases(
@@ -207,7 +205,6 @@ class ClusterViewFeature:
             flush_steps=[statuses.finish, self._store_requests.finish, sharing.finish],
         )
 
-    @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.cluster_runs = self.shared_runs
         fields.run_logs = self._run_output

@@ -12,7 +12,6 @@ from msgspec.structs import replace as replace_fields
 from cronstable.config.leader_jobs import follows_leader
 from cronstable.config.loaded import LoadedConfig
 from cronstable.config.validation.params import InvalidParams, accept_values
-from cronstable.engine.advisers import CommandAdviser
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
@@ -64,7 +63,7 @@ READY_WAIT: Final[Seconds] = 3.0
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class CommandExecutor(RunObserver, CommandAdviser):
+class CommandExecutor(RunObserver):
     """Executes commands on the running daemon."""
 
     _loaded: LoadedConfig

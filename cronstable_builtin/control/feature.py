@@ -1,9 +1,8 @@
 """Builds what executes the commands of operators, and connects it to the daemon."""
 
 from cronstable.daemon.components.components import Components
-from cronstable.daemon.features import SnapshotFields, feature_hook
+from cronstable.daemon.features import Feature, SnapshotFields
 from cronstable.daemon.phases import Phases
-from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.control.actions.log import ActionLog
@@ -22,7 +21,7 @@ from cronstable_builtin.monitors.feature import MonitorsFeature
 from cronstable_builtin.repairs.feature import RepairsFeature
 
 
-class ControlFeature:
+class ControlFeature(Feature):
     """The components behind ``Host.do``. Reruns and dismissals go to the features that own them."""
 
     def __init__(
@@ -63,7 +62,7 @@ class ControlFeature:
             clock=core.clock,
             log=core.log,
         )
-        self._commands = CommandExecutor(
+        self.commands = CommandExecutor(
             loaded=core.loaded_config,
             gate=core.gate,
             dispatcher=core.dispatcher,
@@ -83,22 +82,15 @@ class ControlFeature:
             actions=self._actions,
         )
 
-    @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self._commands, self._actions]
+        return [self.commands, self._actions]
 
-    @feature_hook
     def list_phases(self) -> Phases:
         return Phases(
             on_load=[self._actions.record_reload, self._giving_way.load],
-            scheduling_loops=[self._commands.note_ready, self._giving_way.run],
+            scheduling_loops=[self.commands.note_ready, self._giving_way.run],
         )
 
-    @feature_hook
-    def list_advisers(self) -> list[Adviser]:
-        return [self._commands]
-
-    @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.actions = self._reader
         if warning := self._giving_way.describe():

@@ -3,19 +3,18 @@
 from cronstable.cli.crontab_import.machine import Machine
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
-from cronstable.daemon.features import SnapshotFields, feature_hook
+from cronstable.daemon.features import Feature, SnapshotFields
 from cronstable.daemon.phases import Phases
-from cronstable.engine.advisers import Adviser
 from cronstable_builtin.cron_lines.ends import CronEndFinder
 from cronstable_builtin.cron_lines.watch import CrontabWatch
 
 
-class CronLinesFeature:
+class CronLinesFeature(Feature):
     """Tells of imported jobs that cron runs too, and keeps a catch-up from repeating the runs of cron."""
 
     def __init__(self, core: Components, deps: Dependencies) -> None:
         machine = Machine()
-        self._ends = CronEndFinder(
+        self.ends = CronEndFinder(
             machine=machine, loaded=core.loaded_config, threads=deps.seams.threads, clock=core.clock, log=core.log
         )
         self._watch = CrontabWatch(
@@ -28,15 +27,9 @@ class CronLinesFeature:
             log=core.log,
         )
 
-    @feature_hook
     def list_phases(self) -> Phases:
         return Phases(on_load=[self._watch.load], scheduling_loops=[self._watch.run])
 
-    @feature_hook
-    def list_advisers(self) -> list[Adviser]:
-        return [self._ends]
-
-    @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         if self._watch.warning:
             fields.warnings = {**fields.warnings, "cron-warning": self._watch.warning}

@@ -1,9 +1,8 @@
 """Builds what an election without a lease needs, and connects it to the daemon."""
 
 from cronstable.daemon.components.components import Components
-from cronstable.daemon.features import feature_hook
+from cronstable.daemon.features import Feature
 from cronstable.daemon.phases import Phases
-from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.leaseless.departure_watch import DepartureWatch
@@ -21,18 +20,18 @@ from cronstable_builtin.leaseless.rules.messages import AskAboutWork
 from cronstable_builtin.leaseless.rules.rollout import Question
 
 
-class LeaselessFeature:
+class LeaselessFeature(Feature):
     """The components that ask the peers before a start, and after the loss of a node. With a lease, they are idle."""
 
     def __init__(self, core: Components, view: ClusterViewFeature) -> None:
         self._build_rollout(core, view)
         self._build_open_work(core, view)
         self._build_lost_work(core, view)
-        view.request_handlers.serve(Question, self._rollout.answer)
+        view.request_handlers.serve(Question, self.rollout.answer)
         view.request_handlers.serve(AskAboutWork, self._open_work.answer)
 
     def _build_rollout(self, core: Components, view: ClusterViewFeature) -> None:
-        self._rollout = Rollout(
+        self.rollout = Rollout(
             loaded=core.loaded_config,
             cluster=core.cluster_manager,
             exchange=core.daemon_host.find_exchange,
@@ -40,7 +39,7 @@ class LeaselessFeature:
             clock=core.clock,
         )
         self._rollout_starts = RolloutStarts(
-            rollout=self._rollout,
+            rollout=self.rollout,
             cluster=core.cluster_manager,
             gate=core.gate,
             due=core.due_queue,
@@ -72,7 +71,7 @@ class LeaselessFeature:
             feed=view.peer_feed,
             description=view.self_description,
             departures=departures,
-            rollout=self._rollout,
+            rollout=self.rollout,
             first_times=first_times,
             clock=core.clock,
         )
@@ -92,7 +91,7 @@ class LeaselessFeature:
             feed=view.peer_feed,
             clock=core.clock,
         )
-        self._former_owners = FormerOwners(
+        self.former_owners = FormerOwners(
             loaded=core.loaded_config,
             departures=self._departures,
             peer_runs=self._peer_runs,
@@ -102,8 +101,8 @@ class LeaselessFeature:
             replica=view.replica,
             feed=view.peer_feed,
         )
-        view.replica.observers += [self._former_owners, self._peer_runs]
-        self._other_owners = OtherOwners(
+        view.replica.observers += [self.former_owners, self._peer_runs]
+        self.other_owners = OtherOwners(
             state=core.state_client,
             gate=core.gate,
             replica=view.replica,
@@ -119,8 +118,8 @@ class LeaselessFeature:
             replica=view.replica,
             notices=view.stop_notices,
             open=self._open_work,
-            former_owners=self._former_owners,
-            other_owners=self._other_owners,
+            former_owners=self.former_owners,
+            other_owners=self.other_owners,
             history_reader=core.history_reader,
             decider=core.lost_times_decider,
             interruptions=core.interruption_resolver,
@@ -130,11 +129,9 @@ class LeaselessFeature:
             log=core.log,
         )
 
-    @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self._rollout, self._open_work, self._peer_runs]
+        return [self.rollout, self._open_work, self._peer_runs]
 
-    @feature_hook
     def list_phases(self) -> Phases:
         return Phases(
             on_load=[self._rollout_starts.load, self._open_work.load, self._lost_work.wake],
@@ -144,7 +141,3 @@ class LeaselessFeature:
             leave_steps=[self._lost_work.hand_over, self._rollout_starts.announce_stop],
             flush_steps=[self._lost_work.finish],
         )
-
-    @feature_hook
-    def list_advisers(self) -> list[Adviser]:
-        return [self._rollout, self._other_owners, self._former_owners]

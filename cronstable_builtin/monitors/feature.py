@@ -4,9 +4,8 @@ from collections.abc import Callable
 
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
-from cronstable.daemon.features import SnapshotFields, feature_hook
+from cronstable.daemon.features import Feature, SnapshotFields
 from cronstable.daemon.phases import Phases
-from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.monitors.announcer import ProblemAnnouncer, Watch
@@ -25,7 +24,7 @@ from cronstable_builtin.monitors.stream_watch import StreamWatch
 from cronstable_builtin.monitors.stuck_runs import StuckRuns
 
 
-class MonitorsFeature:
+class MonitorsFeature(Feature):
     """The components that watch jobs, nodes, the state store and the daemon's streams."""
 
     def __init__(self, core: Components, deps: Dependencies, view: ClusterViewFeature) -> None:
@@ -121,7 +120,7 @@ class MonitorsFeature:
             reports=core.report_sender,
             clock=core.clock,
         )
-        self._stream_watch = StreamWatch(
+        self.stream_watch = StreamWatch(
             streams=deps.streams,
             are_inherited=not deps.is_log_json,
             loaded=core.loaded_config,
@@ -132,14 +131,12 @@ class MonitorsFeature:
             log=core.log,
         )
 
-    @feature_hook
     def list_observers(self) -> list[RunObserver]:
         return [self._lateness_watch, self._stuck_runs]
 
-    @feature_hook
     def list_phases(self) -> Phases:
         return Phases(
-            service_loops=[self._stream_watch.run, self._lateness_watch.run, self._stuck_runs.run],
+            service_loops=[self.stream_watch.run, self._lateness_watch.run, self._stuck_runs.run],
             on_stop=[self._lateness_watch.check],
             on_load=[self._store_events.load, self._silent_nodes.load, *(each.load for each in self._announcers)],
             scheduling_loops=[
@@ -150,14 +147,9 @@ class MonitorsFeature:
             ],
         )
 
-    @feature_hook
-    def list_advisers(self) -> list[Adviser]:
-        return [self._stream_watch]
-
-    @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.late = self._lateness_watch.late
         fields.stopped_jobs = self._stopped_job_finder.get_lasting()
         fields.peer_faults = self._peer_faults.describe()
         fields.next_fires = self.pinned_jobs.add_next_times(fields.next_fires)
-        fields.output_faults = {**fields.output_faults, **self._stream_watch.describe()}
+        fields.output_faults = {**fields.output_faults, **self.stream_watch.describe()}

@@ -1,9 +1,8 @@
 """Builds the repairs, and connects them to the daemon."""
 
 from cronstable.daemon.components.components import Components
-from cronstable.daemon.features import feature_hook
+from cronstable.daemon.features import Feature
 from cronstable.daemon.phases import Phases
-from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.feature import AuditFeature
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
@@ -20,7 +19,7 @@ from cronstable_builtin.repairs.rerun_planner import RerunPlanner
 from cronstable_builtin.repairs.result_finder import ResultFinder
 
 
-class RepairsFeature:
+class RepairsFeature(Feature):
     """The components that check manual runs against retries, and repeat or confirm past occurrences."""
 
     def __init__(self, core: Components, view: ClusterViewFeature, audit: AuditFeature) -> None:
@@ -34,7 +33,7 @@ class RepairsFeature:
         self._judge = OccurrenceJudge(
             loaded=core.loaded_config, histories=audit.cluster_histories, undone=audit.undone_list, clock=core.clock
         )
-        self._dates = DateFinder(
+        self.dates = DateFinder(
             loaded=core.loaded_config,
             scopes=core.job_scopes,
             recent=core.recent_runs,
@@ -49,7 +48,7 @@ class RepairsFeature:
             lookups=core.status_lookups,
             claims=core.claim_log_client,
             active=core.active_runs,
-            advisers=core.adviser_registry,
+            advisers=core.advisers,
             recorder=core.run_recorder,
             occurrences=core.occurrence_lookup,
             retries=core.retry_lookup,
@@ -69,7 +68,7 @@ class RepairsFeature:
             runs=view.shared_runs,
             host=core.daemon_host,
             judge=self._judge,
-            dates=self._dates,
+            dates=self.dates,
             status_exchange=view.status_exchange,
             calls=view.leader_calls,
             clock=core.clock,
@@ -85,7 +84,7 @@ class RepairsFeature:
             retries=core.retry_manager,
             repairs=self.repairs,
             judge=self._judge,
-            dates=self._dates,
+            dates=self.dates,
             history=core.run_history,
             undone=audit.undone_list,
             rollbacks=audit.rollbacks,
@@ -171,14 +170,8 @@ class RepairsFeature:
             handlers=view.request_handlers,
         )
 
-    @feature_hook
     def list_observers(self) -> list[RunObserver]:
         return [self.repairs, self._late_successes, self._renamed_waits, self._outage_misses]
 
-    @feature_hook
     def list_phases(self) -> Phases:
         return Phases(stop_steps=[self._renamed_waits.finish], flush_steps=[self.repairs.finish])
-
-    @feature_hook
-    def list_advisers(self) -> list[Adviser]:
-        return [self.repairs, self._dates]

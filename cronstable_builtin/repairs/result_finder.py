@@ -9,7 +9,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.lookups import OccurrenceReader, StatusLookups
 from cronstable.engine.admission.rules.statuses import STATUSES, read_result
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.recorder import RunRecorder
@@ -45,7 +45,7 @@ class ResultFinder:
     _lookups: StatusLookups
     _claims: ClaimLogClient
     _active: ActiveRuns
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _recorder: RunRecorder
     _occurrences: OccurrenceReader
     _retries: RetryLookup

@@ -10,7 +10,7 @@ import pytest
 
 from cronstable.daemon import assembly, components, daemon
 from cronstable.daemon.components.components import Components
-from cronstable.daemon.features import import_features
+from cronstable.daemon.features import Feature
 from cronstable.daemon.phases import Phases
 
 BUILDERS = [
@@ -18,7 +18,7 @@ BUILDERS = [
     for found in pkgutil.iter_modules(components.__path__)
     if found.name != "components"
 ]
-FEATURES = [inspect.getmodule(feature) for feature in import_features()]
+FEATURES = [inspect.getmodule(feature) for feature in Feature.__subclasses__()]
 MODULES = pytest.mark.parametrize("module", [assembly, *BUILDERS, *FEATURES], ids=lambda module: module.__name__)
 
 
@@ -33,7 +33,7 @@ def test_every_constructor_argument_is_required(module):
         passed = signature.bind(*call.args, **{keyword.arg: None for keyword in call.keywords}).arguments
         optional += [f"{cls.__name__}({n})" for n in passed if signature.parameters[n].default is not signature.empty]
     assert any(inspect.isclass(cls) for _, cls in built)
-    # Programs that were written for release 2.0 build a ClusterManager without it.
+    # A program that only elects builds a ClusterManager without it.
     assert set(optional) <= {"ClusterManager(current)"}
 
 

@@ -8,9 +8,6 @@ import ast
 
 import pytest
 
-from cronstable.plugin.builtins import FEATURES
-
-FOLDERS = {tuple(name.split(".")[:2]) for name in FEATURES}
 MUTATORS = {
     *("add", "append", "appendleft", "extend", "insert", "set", "setdefault", "update", "sort", "reverse"),
     *("clear", "discard", "pop", "popitem", "popleft", "remove", "difference_update", "intersection_update"),
@@ -67,8 +64,8 @@ def find_core_writes(sources):
 
 @pytest.mark.slow
 def test_no_feature_writes_a_field_of_the_core(host_sources):
-    sources = {path: tree for path, tree in host_sources.items() if path.parts[:2] in FOLDERS}
-    assert {path.parts[:2] for path in sources} == FOLDERS
+    sources = {path: tree for path, tree in host_sources.items() if path.parts[1] == "features"}
+    assert sources
     assert list(find_core_writes(sources)) == [], "call a method of the core, or let the core ask an adviser"
 
 

@@ -10,8 +10,6 @@ from pathlib import Path
 import grimp
 import pytest
 
-from tests.daemons import FEATURE_FOLDERS
-
 pytestmark = pytest.mark.slow
 
 Sources = Mapping[Path, ast.Module]
@@ -38,7 +36,6 @@ def test_only_the_modules_that_define_or_call_hooks_import_pluggy(
     host_sources: Sources, plugin_sources: Sources
 ) -> None:
     assert importers({**host_sources, **plugin_sources}, "pluggy") == {
-        "cronstable/daemon/features.py",
         "cronstable/plugin/hookspecs.py",
         "cronstable/plugin/loaded.py",
         "cronstable/plugin/manager.py",
@@ -104,7 +101,7 @@ def test_only_the_claims_package_and_the_simulator_reach_into_the_claim_log(host
     found = [
         f"{path}:{node.lineno}"
         for path, tree in host_sources.items()
-        if path.parts[1] in ("engine", "daemon", *FEATURE_FOLDERS) and path.parts[2] != "claims"
+        if path.parts[1] in ("engine", "lifecycle", "features") and path.parts[2] != "claims"
         for node in ast.walk(tree)
         if isinstance(node, ast.Attribute) and private.search(ast.unparse(node))
     ]

@@ -4,7 +4,6 @@ import gc
 from importlib import import_module
 
 from cronstable.cli import skip_optional_imports
-from cronstable.daemon.features import import_features
 from cronstable.plugin.manager import load_plugins
 
 MODULES = (
@@ -22,6 +21,5 @@ MODULES = (
 skip_optional_imports()
 for name in MODULES:
     import_module(name)
-import_features()
 load_plugins({})
 gc.freeze()  # A collection in a fork would copy each page that it scans.

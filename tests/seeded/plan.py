@@ -235,7 +235,6 @@ class Plan:
     prepare: float = 0.0  # between the admission of a run and its last check
     spread: bool = False  # gossip's `distribution`
     interval: int = 30  # gossip's `interval`
-    has_features: bool = True
 
     @property
     def election(self):

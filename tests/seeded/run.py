@@ -76,12 +76,11 @@ async def _run(plan):
         healed = world.now
         last = await (_watch_recovery if plan.last is None else _let_work_end)(world, healed)
         evidence, findings = await _await_messages(world, healed, last)
-        if plan.has_features:
-            *_, node = (each for each in world.current.values() if each.is_running and not each.is_frozen)
+        *_, node = (each for each in world.current.values() if each.is_running and not each.is_frozen)
+        evidence.account = await take_account(node, DUE)
+        if plan.last is not None and _has_unsettled_time(evidence):
+            await anyio.sleep(SETTLING_TIME)
             evidence.account = await take_account(node, DUE)
-            if plan.last is not None and _has_unsettled_time(evidence):
-                await anyio.sleep(SETTLING_TIME)
-                evidence.account = await take_account(node, DUE)
         tasks.cancel_scope.cancel()
     return evidence, findings
 

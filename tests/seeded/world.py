@@ -293,7 +293,7 @@ class World(Fleet):
     def __init__(self, plan, **keys):
         super().__init__(state=plan.state, at=DUE + plan.begins, **keys)
         self.plan, self.specs, self.ballast = plan, plan.jobs, []
-        self.plugins, self.features = _get_plugins(), self.features if plan.has_features else ()
+        self.plugins = _get_plugins()
         # The polls of followers would take a quarter of the CPU time.
         self.timing = replace(LeaseTiming.for_ttl(plan.ttl), poll=1.0 if plan.ttl == TTL else 2.0)
         self.state_keys, self.shutdown_grace, self.prepare = {"maxRunsPerJob": plan.history}, plan.grace, plan.prepare

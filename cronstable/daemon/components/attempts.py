@@ -76,7 +76,7 @@ def build_dispatcher(parts: Components) -> None:
         scopes=parts.job_scopes,
         lists=parts.run_lists,
         listed=parts.listed_runs,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         runners=parts.runner_factories,
         admissions=parts.admission_controller,
         active=parts.active_runs,

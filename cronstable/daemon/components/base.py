@@ -9,7 +9,7 @@ from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.host import DaemonHost
 from cronstable.daemon.identity import name_copy_owner
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.logged_stamp import find_logged_stamp
 from cronstable.engine.claims.open_gaps import OpenGaps
@@ -86,7 +86,7 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
         log=parts.log,
     )
     parts.job_scopes = JobScopes(parts.cluster_manager, parts.state_client)
-    parts.adviser_registry = AdviserRegistry()
+    parts.advisers = Advisers()
     parts.observers = Observers(parts.log)
     parts.deferred_ends = DeferredEnds(parts.clock)
     parts.active_runs = ActiveRuns(parts.observers, parts.deferred_ends, parts.loaded_config.names)
@@ -126,7 +126,7 @@ def _build_run_history(parts: Components) -> None:
         versions=parts.job_versions,
         rows=parts.row_reader,
         recent=parts.recent_runs,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,
@@ -242,7 +242,7 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
         state=parts.state_client,
         versions=parts.job_versions,
         history=parts.run_history,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         clock=parts.clock,
     )
     parts.garbage_collector = GarbageCollector(

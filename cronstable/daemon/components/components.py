@@ -13,7 +13,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.admission.stored import StoredWaits
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.claims.open_gaps import OpenGaps
@@ -133,7 +133,7 @@ class Components:
     state_client: StateClient
     cluster_manager: ClusterManager
     job_scopes: JobScopes
-    adviser_registry: AdviserRegistry
+    advisers: Advisers
     observers: Observers
     deferred_ends: DeferredEnds
     active_runs: ActiveRuns

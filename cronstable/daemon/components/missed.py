@@ -190,7 +190,7 @@ def _make_job_visitor(parts: Components, woken: EventWakeup) -> JobVisitor:
         gaps=parts.undecided_gaps,
         decider=decider,
         gate=parts.gate,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
         forgotten=parts.forgotten_period,
@@ -203,7 +203,7 @@ def _make_job_visitor(parts: Components, woken: EventWakeup) -> JobVisitor:
         gaps=parts.undecided_gaps,
         state=parts.state_client,
         gate=parts.gate,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         missed=parts.missed_runs,
         log=parts.log,
     )
@@ -225,7 +225,7 @@ def _make_lost_times_decider(parts: Components) -> LostTimesDecider:
     return LostTimesDecider(
         gaps=parts.undecided_gaps,
         scopes=parts.job_scopes,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         due=parts.due_queue,
         checkpoints=parts.checkpoint_store,
         missed=parts.missed_runs,

@@ -144,7 +144,7 @@ def build_sequences(parts: Components, saved: SavedParts) -> SequenceParts:
         launching=saved.retry_launching,
         job_checks=job_checks,
         loaded=parts.loaded_config,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         active=parts.active_runs,
         recorder=parts.run_recorder,
         clock=parts.clock,
@@ -199,7 +199,7 @@ def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts) -
         retry_entries=saved.retry_entries,
         history=parts.run_history,
         scopes=parts.job_scopes,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
     )
     retry_takeover = RetryTakeover(
         found=found_retries,
@@ -250,7 +250,7 @@ def build_timer(parts: Components, saved: SavedParts, sequences: SequenceParts) 
         reservations=sequences.reservations,
         launching=saved.retry_launching,
         dispatcher=parts.dispatcher,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         active=parts.active_runs,
         state=parts.state_client,
         clock=parts.clock,

@@ -43,7 +43,7 @@ def build_admission(parts: Components) -> None:
     parts.gate = Gate(
         loaded=parts.loaded_config,
         cluster=parts.cluster_manager,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         pauses=parts.pause_tracker,
         history=parts.run_history,
         clock=parts.clock,
@@ -79,7 +79,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
     )
     parts.report_sender = ReportSender(
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         tasks=parts.tasks,
         loaded=parts.loaded_config,
         notifiers=deps.plugins.notifiers,
@@ -113,7 +113,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         gate=parts.gate,
         scopes=parts.job_scopes,
         reports=parts.report_sender,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
     )
     parts.lost_group_finder = LostGroupFinder(
         alerts=parts.alert_sender,
@@ -146,7 +146,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         incidents=incidents,
         alerts=parts.alert_sender,
         reporter=parts.result_reporter,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         host=parts.daemon_host,
     )
     parts.held_copier = HeldCopier(
@@ -206,7 +206,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         tasks=parts.run_tasks,
         loaded=parts.loaded_config,
         gate=parts.gate,
-        advisers=parts.adviser_registry,
+        advisers=parts.advisers,
         active=parts.active_runs,
         slots=parts.slot_manager,
         executor=executor,

@@ -13,7 +13,7 @@ from msgspec import Struct
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.election.rules.gate import NO_ELECTION, decide, has_job_moved
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.history import RunHistory
@@ -64,7 +64,7 @@ class Gate:
     _loaded: LoadedConfig
     _cluster: ClusterManager
     _pauses: PauseTracker
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _history: RunHistory
     _clock: Clock
     _log: logging.Logger

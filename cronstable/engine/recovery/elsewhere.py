@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.rules.elsewhere import RunsElsewhere, Sighting
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.recovery.claimed_runs import HOLD_SECONDS
 from cronstable.engine.recovery.listed_runs import ListedRuns
@@ -60,7 +60,7 @@ class UnclaimedRuns(RunsElsewhere):
     _scopes: JobScopes
     _lists: RunLists
     _listed: ListedRuns
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _runners: RunnerFactories
     _admissions: AdmissionController
     _active: ActiveRuns

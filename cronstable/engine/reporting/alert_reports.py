@@ -7,7 +7,7 @@ import anyio
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.reporting.alert_output import add_output
 from cronstable.engine.reporting.rules.alerts import Incident
@@ -39,7 +39,7 @@ class AlertComposer:
 
     _loaded: LoadedConfig
     _gate: Gate
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _host: Host
 
     async def compose(

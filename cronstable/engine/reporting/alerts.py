@@ -13,7 +13,7 @@ from attrs import define
 from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
@@ -89,7 +89,7 @@ class AlertSender(RunObserver):
     _incidents: IncidentStore
     _reports: ReportSender
     _grouper: AlertGrouper
-    _advisers: AdviserRegistry
+    _advisers: Advisers
 
     def __attrs_post_init__(self) -> None:
         self._queue = DeliveryQueue(

@@ -10,7 +10,7 @@ from attrs import define
 from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.reporting.destinations import Destinations
 from cronstable.engine.reporting.incident_queue import IncidentQueue, if_present
 from cronstable.engine.reporting.incidents import IncidentStore, is_of_a_node
@@ -36,7 +36,7 @@ class HookIncidents:
     _queue: IncidentQueue
     _destinations: Destinations
     _reports: ReportSender
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _host: Host
 
     def get_breaches(self, job: Job) -> Mapping[str, float]:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.reporting.alert_reports import AlertComposer, Dismissals
 from cronstable.engine.reporting.destinations import Destinations
@@ -79,7 +79,7 @@ class IncidentKeeper:
     _queue: DeliveryQueue
     _reports: ReportSender
     _grouper: AlertGrouper
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _dismissals: Dismissals
     _add_late_success: Callable[[Incident], Awaitable[Incident]]
     _close_if_settled: Callable[[Job], None]

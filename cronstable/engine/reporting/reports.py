@@ -13,7 +13,7 @@ from attrs import define
 from cronstable.config.fault_reporters import get_reporters, selects_event
 from cronstable.config.loaded import LoadedConfig
 from cronstable.config.report_sections import owns_mask_key
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.audiences import Audience
@@ -44,7 +44,7 @@ class ReportSender(RunObserver):
     _make: MakeNotifier
     _mask: Callable[[Message, str], Awaitable[str]]  # for a notifier's error
     _host: Host
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _observers: Observers
     _mutes: PauseTracker
 

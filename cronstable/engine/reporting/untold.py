@@ -14,7 +14,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.reporting.alerts import AlertSender
@@ -69,7 +69,7 @@ class UntoldFinder:
     _incidents: IncidentStore
     _alerts: AlertSender
     _reporter: ResultReporter
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _host: Host
 
     def __attrs_post_init__(self) -> None:

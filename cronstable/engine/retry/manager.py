@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recorder import RunRecorder
@@ -54,7 +54,7 @@ class RetryManager(RunObserver):
     _launching: RetryLaunching
     _job_checks: JobChecks
     _loaded: LoadedConfig
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _active: ActiveRuns
     _recorder: RunRecorder
     _clock: Clock

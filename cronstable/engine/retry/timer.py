@@ -6,7 +6,7 @@ from typing import Final, assert_never
 
 from attrs import define
 
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.retry.job_checks import JobChecks
@@ -45,7 +45,7 @@ class RetryTimer:
     _reservations: Reservations
     _launching: RetryLaunching
     _dispatcher: Dispatcher
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _active: ActiveRuns
     _state: StateClient
     _clock: Clock

@@ -13,7 +13,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRun, ActiveRuns
 from cronstable.engine.journal.observer import Observers, RunObserver
@@ -107,7 +107,7 @@ class Launcher:
     _tasks: TaskGroup
     _loaded: LoadedConfig
     _gate: Gate
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _active: ActiveRuns
     _slots: SlotManager
     _executor: RunExecutor

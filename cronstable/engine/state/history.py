@@ -10,7 +10,7 @@ import anyio
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH, RecentRuns
 from cronstable.engine.scope import is_every_node
@@ -72,7 +72,7 @@ class RunHistory:
     _versions: JobVersions
     _rows: RowReader
     _recent: RecentRuns
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _observers: Observers
     _clock: Clock
     _log: logging.Logger

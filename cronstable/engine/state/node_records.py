@@ -7,7 +7,7 @@ from typing import Final, Protocol
 import anyio
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
@@ -133,7 +133,7 @@ class ManifestWriter:
         loaded: LoadedConfig,
         versions: JobVersions,
         history: RunHistory,
-        advisers: AdviserRegistry,
+        advisers: Advisers,
         clock: Clock,
     ) -> None:
         self._state = state

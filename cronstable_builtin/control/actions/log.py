@@ -2,8 +2,9 @@
 
 import logging
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
+from typing import Protocol, runtime_checkable
 
 from attrs import define
 from msgspec import to_builtins
@@ -20,7 +21,6 @@ from cronstable.model.log_fields import ATTRIBUTE
 from cronstable.plugin.contract.commands import Action, Actor, Command, CommandOutcome, PauseJobs, RerunJobs, ResumeJobs
 from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.control.actions import records, wording
-from cronstable_builtin.web.settings import Token, WebSettings
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -118,6 +118,17 @@ class ActionLog(RunObserver):
         return f"the state store of {self._loaded.node} does not answer"
 
 
-def _find_tokens(config: Config) -> Mapping[str, Token]:
+class _Token(Protocol):
+    label: str
+
+
+@runtime_checkable
+class _HasTokens(Protocol):
+    """The settings of ``web``. That is a plugin, so a feature does not import it."""
+
+    tokens: Sequence[_Token]
+
+
+def _find_tokens(config: Config) -> Mapping[str, _Token]:
     web = config.settings.get("web")
-    return {token.label: token for token in web.tokens} if isinstance(web, WebSettings) else {}
+    return {token.label: token for token in web.tokens} if isinstance(web, _HasTokens) else {}

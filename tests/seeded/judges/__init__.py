@@ -92,7 +92,7 @@ PATIENT = (PROMISES, FLOW)
 """The judges that can prolong a run, because a message that they miss may still come."""
 OTHERS = (
     Judge("daemons", lambda _: True, (occurrences.judge_daemons,)),
-    Judge("audit", lambda plan: plan.has_features, (audit.judge_account,)),
+    Judge("audit", lambda _: True, (audit.judge_account,)),
     Judge("orderly", orderly.holds, (orderly.judge_work, orderly.judge_starts, audit.judge_standings)),
     Judge("nights", nights.holds, (nights.judge_nights, audit.judge_nights)),
     Judge("outages", outages.holds, (outages.judge_starts,)),

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from attrs import define
 from msgspec import Struct
 
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable.engine.missed.downtime.undecided import UndecidedGaps
@@ -35,7 +35,7 @@ class LostTimesDecider:
 
     _gaps: UndecidedGaps
     _scopes: JobScopes
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _due: DueQueue
     _checkpoints: CheckpointStore
     _missed: MissedRuns

@@ -3,7 +3,7 @@
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.missed.checkpoints import CheckpointStore
 from cronstable.engine.missed.downtime.decider import GapDecider, StoredProgress
@@ -27,7 +27,7 @@ class ProgressReader:
     _gaps: UndecidedGaps
     _decider: GapDecider
     _gate: Gate
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _forgotten: ForgottenPeriod

@@ -4,7 +4,7 @@ import logging
 
 from attrs import define
 
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import PauseTracker
@@ -79,7 +79,7 @@ class UnverifiableGapSkipper:
     _gaps: UndecidedGaps
     _state: StateClient
     _gate: Gate
-    _advisers: AdviserRegistry
+    _advisers: Advisers
     _missed: MissedRuns
     _log: logging.Logger
 

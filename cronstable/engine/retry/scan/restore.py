@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.rules.decisions import Settle, TakeOver, decide_at_startup, is_failure
@@ -38,7 +38,7 @@ class RetryRestore:
     _retry_entries: RetryEntries
     _history: RunHistory
     _scopes: JobScopes
-    _advisers: AdviserRegistry
+    _advisers: Advisers
 
     async def check(self, name: str) -> Seconds | None:
         """Resume or end this node's stored retries of a job. Return the delay until the next try, or None when done."""

@@ -14,7 +14,6 @@ import pytest
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.cron.expression import Schedule
-from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.delivery import (
@@ -45,6 +44,7 @@ from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost
 from tests.masks import make_secrets
 
+NOTHING_UNDONE = SimpleNamespace(undone=SimpleNamespace(list_for_alert=lambda job: ()))
 INFO = PluginInfo(name="post", distribution="acme-post", version="1.0", module="m", builtin=False)
 
 
@@ -135,7 +135,7 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
 
         tasks = anyio.create_task_group()
         reports = ReportSender(
-            advisers=AdviserRegistry(),
+            advisers=NOTHING_UNDONE,
             tasks=tasks,
             loaded=loaded,
             notifiers={"post": Provided(backend, INFO), "fax": Provided(other, INFO)},
@@ -309,7 +309,7 @@ def test_a_notifier_can_set_its_own_timeout() -> None:
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
         tasks = anyio.create_task_group()
         reports = ReportSender(
-            advisers=AdviserRegistry(),
+            advisers=NOTHING_UNDONE,
             tasks=tasks,
             loaded=LoadedConfig(configure(None), "host-1"),
             notifiers={"post": backend},
@@ -341,7 +341,7 @@ def test_an_exception_in_longest_send_loses_only_that_message() -> None:
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
         tasks = anyio.create_task_group()
         reports = ReportSender(
-            advisers=AdviserRegistry(),
+            advisers=NOTHING_UNDONE,
             tasks=tasks,
             loaded=LoadedConfig(configure(None), "host-1"),
             notifiers={"post": backend},
