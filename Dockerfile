@@ -9,7 +9,7 @@ ARG EXTRAS=
 WORKDIR /usr/src/cronstable
 COPY pyproject.toml README.md ./
 COPY cronstable cronstable
-COPY cronstable_builtin cronstable_builtin
+COPY cronstable_daemon cronstable_daemon
 COPY plugins plugins
 # The hint for a missing plugin reads image-arguments.
 RUN set -eu; \

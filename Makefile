@@ -9,7 +9,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 PLUGIN_PROJECTS := $(sort $(wildcard plugins/*/pyproject.toml))
 PLUGIN_DIRS := $(PLUGIN_PROJECTS:/pyproject.toml=)
-SOURCES := cronstable cronstable_builtin $(wildcard plugins/*/src)
+SOURCES := cronstable cronstable_daemon $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
 CHECK_PYTHON = $(PYTHON) $(IS_NEW_ENOUGH) || { echo "Python 3.15 or newer is needed: install it, or name it with PYTHON=..." >&2; exit 1; }
 PIP := $(BIN)/python -m pip
@@ -167,7 +167,7 @@ endurance-faults: $(READY)
 	CRONSTABLE_ENDURANCE_ROUNDS=10 $(LONG_PYTEST) -m endurance --ignore tests/live
 
 endurance-simulator: $(READY)
-	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/unit/builtin/simulator plugins/cronstable-gossip
+	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/unit/simulator plugins/cronstable-gossip
 
 endurance-seeds: $(READY)
 	CRONSTABLE_SEEDS=$(PLAN_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/seeded/test_seeds.py

@@ -14,7 +14,7 @@ from harness import Case, Daemon, MeasurementFailed, create_directory, find_free
 from setups import Server
 
 from cronstable.api import ConfiguredStore, Outcome, RunKey, RunRecord
-from cronstable.engine.state.rules.records import encode, encode_run
+from cronstable_daemon.engine.state.rules.records import encode, encode_run
 
 COLUMNS = ("Occurrences", "Command (s)", "CPU of the node (s)", "CPU of PostgreSQL (s)", "CPU of the command (s)")
 HOUR, DAY = 3600, 86_400

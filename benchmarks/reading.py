@@ -9,7 +9,7 @@ import anyio
 from harness import Case, Daemon, MeasurementFailed, create_directory, format_job, run_daemon, wait_for
 
 from cronstable.api import ConfiguredStore, Outcome, RunKey, RunRecord
-from cronstable.engine.state.rules.records import encode, encode_run
+from cronstable_daemon.engine.state.rules.records import encode, encode_run
 
 COLUMNS = ("Command (s)", "CPU of the node (s)")
 LOGS = (4_320, 43_200)

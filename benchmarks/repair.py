@@ -13,7 +13,7 @@ from harness import Case, Daemon, MeasurementFailed, create_directory, find_free
 from setups import Server
 
 from cronstable.api import ConfiguredStore, Outcome, RunKey, RunRecord
-from cronstable.engine.state.rules.records import encode, encode_run
+from cronstable_daemon.engine.state.rules.records import encode, encode_run
 
 COLUMNS = ("Command (s)", "CPU of the node (s)", "For each night (ms)")
 NIGHTS = (10, 150, 600)

@@ -15,16 +15,16 @@ from zoneinfo import ZoneInfo
 import anyio
 
 from cronstable.cron.expression import Schedule
-from cronstable.engine.journal.capture import LineBatch
-from cronstable.engine.journal.request import RunRequest
-from cronstable.engine.runs.command import RunTools, run_command
-from cronstable.engine.runs.masking import SecretReader
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
+from cronstable_daemon.engine.journal.capture import LineBatch
+from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.runs.command import RunTools, run_command
+from cronstable_daemon.engine.runs.masking import SecretReader
 
 SPAWNS = 500
 LINES = 2_000_000

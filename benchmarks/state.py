@@ -30,10 +30,6 @@ from support import read_rss_mib, start_etcd
 
 from cronstable.api import TlsLoader
 from cronstable.config.model import StateConfig
-from cronstable.daemon.host import DaemonHost, Seams
-from cronstable.engine.journal.recent_output import RecentOutput
-from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.rules.records import WriteKind, encode, encode_run, make_stream_name
 from cronstable.model.job import Json
 from cronstable.model.lease import StoreUnavailable
 from cronstable.model.runs import Outcome, RunKey, RunRecord
@@ -45,6 +41,10 @@ from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
 from cronstable.system.threads import ThreadLanes
 from cronstable.testing.host import NoHttp, NoProcesses
+from cronstable_daemon.engine.journal.recent_output import RecentOutput
+from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.engine.state.rules.records import WriteKind, encode, encode_run, make_stream_name
+from cronstable_daemon.lifecycle.host import DaemonHost, Seams
 
 PROGRAM = str(Path(sys.executable).with_name("cronstable"))
 TIMEOUT = 600

@@ -21,8 +21,6 @@ import click
 
 from cronstable import api
 from cronstable.api import JobOptions, build_tls_schema, quorum_size
-from cronstable.cli.plugin_commands import list_plugin_commands
-from cronstable.cli.registry import Task, list_commands
 from cronstable.config import compose_schema
 from cronstable.cron.lengths import LENGTH_PATTERN
 from cronstable.model.decision import REASON_KINDS, REASON_TEXTS, ReasonKind
@@ -31,12 +29,14 @@ from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import load_plugins
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
-from cronstable_builtin.web.documents.openapi import build_document
-from cronstable_builtin.web.server.app import Api
-from cronstable_builtin.web.server.auth import AccessControl
-from cronstable_builtin.web.server.tls_contexts import TlsContexts
-from cronstable_builtin.web.settings import WebSettings
+from cronstable_daemon.builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
+from cronstable_daemon.builtin.web.documents.openapi import build_document
+from cronstable_daemon.builtin.web.server.app import Api
+from cronstable_daemon.builtin.web.server.auth import AccessControl
+from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
+from cronstable_daemon.builtin.web.settings import WebSettings
+from cronstable_daemon.cli.plugin_commands import list_plugin_commands
+from cronstable_daemon.cli.registry import Task, list_commands
 
 DOCS = Path(__file__).parent
 KEYS = re.compile(r"(<!-- keys: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)

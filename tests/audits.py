@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 from multidict import MultiDict
 
-from cronstable_builtin.web.documents.openapi import build_schemas
-from cronstable_builtin.web.endpoints.periods import PeriodEndpoints
-from cronstable_builtin.web.server.context import ApiContext
-from cronstable_builtin.web.server.routes import collect_routes
+from cronstable_daemon.builtin.web.documents.openapi import build_schemas
+from cronstable_daemon.builtin.web.endpoints.periods import PeriodEndpoints
+from cronstable_daemon.builtin.web.server.context import ApiContext
+from cronstable_daemon.builtin.web.server.routes import collect_routes
 from tests.answer_schemas import close, make_validator
 
 COUNTS = ("done", "left_out", "not_done", "open", "unknown")

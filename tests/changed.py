@@ -10,6 +10,7 @@ from pathlib import Path
 KINDS = ("unit", "scenarios", "integration")
 RELATED = {
     "api": ["architecture/test_public_surface.py"],
+    "assembly": ["scenarios/daemon"],
     "builtin": ["unit/config"],
     "check_ins": ["scenarios/reporting"],
     "cluster": ["unit/test_facades.py"],
@@ -22,6 +23,7 @@ RELATED = {
     "gossip": ["scenarios/leaseless"],
     "heartbeat": ["scenarios/reporting"],
     "leadership": ["unit/election", "unit/test_facades.py"],
+    "lifecycle": ["scenarios/daemon"],
     "messages": ["scenarios/reporting"],
     "model": ["scenarios/audit/test_one_state.py"],
     "monitors": ["scenarios/week"],
@@ -55,7 +57,7 @@ def list_changes(base=None):
 
 def find_named(name):
     """Return the folders and files of tests that are named after a part of the product, and the related ones."""
-    # tests/unit/builtin mirrors cronstable_builtin, and not cronstable/builtin.
+    # tests/unit/builtin mirrors cronstable_daemon/builtin, and not cronstable/builtin.
     patterns = [] if name == "builtin" else [f"{name}/", f"test_{name}.py"]
     named = [path for kind in KINDS for pattern in patterns for path in Path("tests", kind).rglob(pattern)]
     return named + [Path("tests", path) for path in RELATED.get(name, ())]
@@ -71,12 +73,14 @@ def find_tests(path):
             return DOCS
         case ["plugins", plugin, *_]:
             return [Path("plugins", plugin, "tests"), *find_named(plugin.removeprefix("cronstable-"))]
-        case ["cronstable", "engine", name, *_]:
+        case ["cronstable_daemon", "engine", name, *_]:
             tests = find_named(name)
             return tests if any("scenarios" in test.parts for test in tests) else [*tests, STORIES]
         case ["cronstable", "api" | "cluster" | "leadership" | "model" | "plugin" | "testing" as name, *_]:
             return [*find_named(name), SURFACE]
-        case ["cronstable" | "cronstable_builtin", name, *_]:
+        case ["cronstable_daemon", "builtin" | "features", name, *_]:
+            return find_named(name)
+        case ["cronstable" | "cronstable_daemon", name, *_]:
             return find_named(name)
         case ["tests", _, _, *_] if any(path.parent.glob("test_*.py")):
             return [path.parent]

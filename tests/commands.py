@@ -1,6 +1,6 @@
 """Runs a command without a daemon around it."""
 
-from cronstable.engine.runs import command
+from cronstable_daemon.engine.runs import command
 
 
 async def run_command(request, tools, *, on_started=lambda run: None, permit=lambda: None):

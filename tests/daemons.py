@@ -34,12 +34,7 @@ from cronstable.api import Actor, Capability, ClusterView, StoreInfo, StoreUnava
 from cronstable.builtin.memory_state import Contents, MemoryStateStore
 from cronstable.config import load
 from cronstable.cron.expression import Schedule
-from cronstable.daemon.assembly import assemble
-from cronstable.daemon.dependencies import Dependencies
-from cronstable.daemon.host import Seams
 from cronstable.election import manager
-from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH, INIT_STAT_PATH
-from cronstable.engine.state.rules import records
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable.model.clock import Instant
 from cronstable.model.events import RunStarted
@@ -54,6 +49,11 @@ from cronstable.system.wakeup import EventWakeup
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import InlineThreads, NoProcesses, SeededIds, SeededRng
 from cronstable.testing.memory import MemoryLease, MemoryLeaseStore
+from cronstable_daemon.assembly import assemble
+from cronstable_daemon.engine.schedule.rules.reboot import BOOT_ID_PATH, INIT_STAT_PATH
+from cronstable_daemon.engine.state.rules import records
+from cronstable_daemon.lifecycle.dependencies import Dependencies
+from cronstable_daemon.lifecycle.host import Seams
 
 DUE = 1_800_000_000
 """A full hour. ``Fleet.wait_until`` counts from it."""

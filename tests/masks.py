@@ -1,6 +1,6 @@
 """The secrets of a run outside a daemon."""
 
-from cronstable.engine.runs.masking import SecretReader
+from cronstable_daemon.engine.runs.masking import SecretReader
 
 
 def make_secrets(clock, threads):

@@ -14,13 +14,18 @@ from msgspec import Struct, field, structs
 
 from cronstable.election.rules import lease, lease_state
 from cronstable.election.rules.lease_state import LeaseState, LeaseTiming
-from cronstable.engine.claims.rules import log as claim_log
-from cronstable.engine.claims.rules import open_claims, reading, sweep
-from cronstable.engine.claims.rules import types as claim_types
-from cronstable.engine.claims.rules.pending import PendingClaims
-from cronstable.engine.claims.rules.session import Session
-from cronstable.engine.claims.rules.sweep import CatchUpRules, DueOccurrences, LocalChecks
-from cronstable.engine.claims.rules.types import (
+from cronstable.model.clock import EpochSeconds, Instant, Seconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.lease import Fenced, LeaseRecord, Span, Unknown, Won
+from cronstable.testing import planted
+from cronstable.testing.memory import MemoryLeaseStore
+from cronstable_daemon.engine.claims.rules import log as claim_log
+from cronstable_daemon.engine.claims.rules import open_claims, reading, sweep
+from cronstable_daemon.engine.claims.rules import types as claim_types
+from cronstable_daemon.engine.claims.rules.pending import PendingClaims
+from cronstable_daemon.engine.claims.rules.session import Session
+from cronstable_daemon.engine.claims.rules.sweep import CatchUpRules, DueOccurrences, LocalChecks
+from cronstable_daemon.engine.claims.rules.types import (
     AppendAnswered,
     Claim,
     ClaimState,
@@ -34,13 +39,8 @@ from cronstable.engine.claims.rules.types import (
     Term,
     TermPhase,
 )
-from cronstable.model.clock import EpochSeconds, Instant, Seconds
-from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.lease import Fenced, LeaseRecord, Span, Unknown, Won
-from cronstable.testing import planted
-from cronstable.testing.memory import MemoryLeaseStore
-from cronstable_builtin.simulator.faults import ALL_KINDS, Kind
-from cronstable_builtin.simulator.types import Setup
+from cronstable_daemon.simulator.faults import ALL_KINDS, Kind
+from cronstable_daemon.simulator.types import Setup
 
 
 class Bug(Struct, frozen=True):

@@ -2,8 +2,8 @@
 
 import anyio
 
-from cronstable.cli.state import archive
-from cronstable.cli.state.items import Item
+from cronstable_daemon.cli.state import archive
+from cronstable_daemon.cli.state.items import Item
 
 
 def make_item(kind, name, records):

@@ -20,15 +20,15 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 import anyio
 from multidict import CIMultiDict, MultiDict
 
-from cronstable.cli.main import run
-from cronstable_builtin.remote import node_options, polling
-from cronstable_builtin.remote.client import NodeClient
-from cronstable_builtin.remote.repair import backfill
-from cronstable_builtin.web.server.app import Api
-from cronstable_builtin.web.server.auth import AccessControl
-from cronstable_builtin.web.server.responses import ApiError
-from cronstable_builtin.web.server.tls_contexts import TlsContexts
-from cronstable_builtin.web.settings import WebSettings
+from cronstable_daemon.builtin.web.server.app import Api
+from cronstable_daemon.builtin.web.server.auth import AccessControl
+from cronstable_daemon.builtin.web.server.responses import ApiError
+from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
+from cronstable_daemon.builtin.web.settings import WebSettings
+from cronstable_daemon.cli.main import run
+from cronstable_daemon.cli.remote import node_options, polling
+from cronstable_daemon.cli.remote.client import NodeClient
+from cronstable_daemon.cli.remote.repair import backfill
 from tests.audits import check_document
 
 

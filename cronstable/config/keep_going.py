@@ -1,4 +1,4 @@
-"""Loads as much of a configuration as can run, for ``--keep-going``. ``daemon/README.md`` has the reasons."""
+"""Loads as much of a configuration as can run, for ``--keep-going``. The lifecycle's README has the reasons."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from functools import partial

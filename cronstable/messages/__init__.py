@@ -1,4 +1,4 @@
 """What all notifiers share: the texts and the template variables of a message, and the rules for a receiver's answer.
 
-Start at ``variables.py``. ``engine/reporting`` decides which message is sent, and to whom.
+Start at ``variables.py``. ``cronstable_daemon/engine/reporting`` decides which message is sent, and to whom.
 """

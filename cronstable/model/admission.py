@@ -1,4 +1,7 @@
-"""The values that admission rules see and return. See engine/admission/README.md."""
+"""The values that admission rules see and return.
+
+See cronstable_daemon/engine/admission/README.md.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,4 +1,7 @@
-"""The request to run a job once. See engine/README.md."""
+"""The request to run a job once.
+
+See cronstable_daemon/engine/README.md.
+"""
 
 from collections.abc import Callable
 from enum import Enum, auto
@@ -12,7 +15,7 @@ from cronstable.model.runs import Params, RunKey, Trigger
 
 
 class Cause(Enum):
-    """Why an attempt is made. The cause selects the checks in ``engine/gate/gate.py``."""
+    """Why an attempt is made. The cause selects the checks in ``cronstable_daemon/engine/gate/gate.py``."""
 
     DUE = auto()
     """The schedule has reached an occurrence."""

@@ -1,4 +1,7 @@
-"""Describes a run that has no recorded end, and what can become of it. See engine/recovery/README.md."""
+"""Describes a run that has no recorded end, and what can become of it.
+
+See cronstable_daemon/engine/recovery/README.md.
+"""
 
 from enum import Enum, auto
 

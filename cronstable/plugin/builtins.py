@@ -1,6 +1,6 @@
 """The list of built-in plugins. Those in ``BUILTIN_MODULES`` use the same hooks and checks as third-party plugins.
 
-The host needs those in ``cronstable.builtin``. It runs with all of those in ``cronstable_builtin``, or with none.
+The host needs those in ``cronstable.builtin``. It runs with all of those in ``cronstable_daemon``, or with none.
 Each call of ``cronstable`` reads this module, so it imports nothing of the host.
 """
 
@@ -8,26 +8,26 @@ from importlib.util import find_spec
 
 BUILTIN_MODULES: tuple[str, ...] = (
     "cronstable.builtin.jobs",
-    "cronstable_builtin.statsd",
-    "cronstable_builtin.check_ins",
-    "cronstable_builtin.resources",
-    "cronstable_builtin.tracing",
+    "cronstable_daemon.builtin.statsd",
+    "cronstable_daemon.builtin.check_ins",
+    "cronstable_daemon.builtin.resources",
+    "cronstable_daemon.builtin.tracing",
     "cronstable.builtin.cluster",
     "cronstable.builtin.state",
     "cronstable.builtin.notify",
-    "cronstable_builtin.mail",
-    "cronstable_builtin.shell",
-    "cronstable_builtin.sentry",
-    "cronstable_builtin.heartbeat",
-    "cronstable_builtin.web",
-    "cronstable_builtin.cron_lines",
+    "cronstable_daemon.builtin.mail",
+    "cronstable_daemon.builtin.shell",
+    "cronstable_daemon.builtin.sentry",
+    "cronstable_daemon.builtin.heartbeat",
+    "cronstable_daemon.builtin.web",
+    "cronstable_daemon.features.cron_lines",
 )
 """Module names in loading order."""
 
-BUILTIN_PARTS = {"cronstable.builtin.jobs": "cronstable_builtin.http"}
+BUILTIN_PARTS = {"cronstable.builtin.jobs": "cronstable_daemon.builtin.http"}
 """The module that adds further hooks to a plugin. Both are listed and disabled as one plugin."""
 
-BUILTIN_COMMANDS = ("cronstable_builtin.remote", "cronstable_builtin.simulator", "cronstable_builtin.trial")
+BUILTIN_COMMANDS = ("cronstable_daemon.cli.remote", "cronstable_daemon.simulator", "cronstable_daemon.cli.trial")
 """The plugins that add subcommands, each in a table ``COMMANDS``. They have no hooks, and cannot be disabled."""
 
 COMMAND_NAMES = frozenset(
@@ -75,14 +75,10 @@ COMMAND_NAMES = frozenset(
 
 
 def is_installed(module: str) -> bool:
-    """Return False for a module of ``cronstable_builtin`` if that whole package is absent."""
-    if not module.startswith("cronstable_builtin."):
-        return True
-    spec = find_spec("cronstable_builtin")
-    # A folder that holds only leftover bytecode has no origin.
-    return spec is not None and spec.origin is not None
+    """Return False for a module of ``cronstable_daemon`` if that whole package is absent."""
+    return not module.startswith("cronstable_daemon.") or find_spec("cronstable_daemon") is not None
 
 
 def get_plugin_name(module: str) -> str:
     """Return the name of a built-in plugin, such as ``builtin.web``. It is the same in both packages."""
-    return module.removeprefix("cronstable.").removeprefix("cronstable_")
+    return f"builtin.{module.rpartition('.')[2]}"

@@ -23,7 +23,7 @@ def trees(*roots: Path) -> Iterator[tuple[Path, ast.Module]]:
 @pytest.fixture(scope="session")
 def host_sources(repo: Path) -> Sources:
     """Every module of the host's wheel, by path relative to the checkout."""
-    return {path.relative_to(repo): tree for path, tree in trees(repo / "cronstable", repo / "cronstable_builtin")}
+    return {path.relative_to(repo): tree for path, tree in trees(repo / "cronstable", repo / "cronstable_daemon")}
 
 
 @pytest.fixture(scope="session")

@@ -8,10 +8,11 @@ from functools import partial
 
 import pytest
 
-from cronstable.daemon import assembly, components, daemon
-from cronstable.daemon.components.components import Components
-from cronstable.daemon.features import Feature
-from cronstable.daemon.phases import Phases
+from cronstable_daemon import assembly
+from cronstable_daemon.lifecycle import components, daemon
+from cronstable_daemon.lifecycle.components.components import Components
+from cronstable_daemon.lifecycle.features import Feature
+from cronstable_daemon.lifecycle.phases import Phases
 
 BUILDERS = [
     importlib.import_module(f"{components.__name__}.{found.name}")

@@ -13,10 +13,10 @@ def in_the_checkout(repo, monkeypatch):
 @pytest.mark.parametrize(
     ("file", "folders"),
     [
-        ("cronstable/engine/missed/rules/missed.py", "scenarios/missed unit/engine/missed"),
-        ("cronstable/engine/journal/active.py", "scenarios/stories unit/engine/journal"),
-        ("cronstable_builtin/repairs/confirmer.py", "scenarios/audit scenarios/repairs unit/builtin/repairs"),
-        ("cronstable/engine/missed/README.md", "architecture/test_docs.py architecture/test_links.py"),
+        ("cronstable_daemon/engine/missed/rules/missed.py", "scenarios/missed unit/engine/missed"),
+        ("cronstable_daemon/engine/journal/active.py", "scenarios/stories unit/engine/journal"),
+        ("cronstable_daemon/features/repairs/confirmer.py", "scenarios/audit scenarios/repairs unit/features/repairs"),
+        ("cronstable_daemon/engine/missed/README.md", "architecture/test_docs.py architecture/test_links.py"),
         ("cronstable/api.py", "architecture/test_public_surface.py architecture/test_released_surfaces.py"),
         ("packaging/ansible/deploy.yml", "packaging/test_role.py"),
         ("packaging/ansible/roles/cronstable/module_utils/cronstable_role/plan.py", "packaging/test_role.py"),

@@ -16,7 +16,6 @@ import pytest
 from cronstable import api
 from cronstable.config import LoadResult, compose_schema, format_findings, load
 from cronstable.cron.expression import Schedule
-from cronstable.engine.occurrences.ids import build_occurrence_env
 from cronstable.model.decision import REASON_KINDS, Reason
 from cronstable.model.run_date import compute_date
 from cronstable.model.runs import RunKey
@@ -24,11 +23,12 @@ from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import Plugins, load_plugins
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.answers.refusals import Code
-from cronstable_builtin.web.server.app import Api
-from cronstable_builtin.web.server.auth import AccessControl
-from cronstable_builtin.web.server.tls_contexts import TlsContexts
-from cronstable_builtin.web.settings import WebSettings
+from cronstable_daemon.builtin.web.server.app import Api
+from cronstable_daemon.builtin.web.server.auth import AccessControl
+from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
+from cronstable_daemon.builtin.web.settings import WebSettings
+from cronstable_daemon.engine.occurrences.ids import build_occurrence_env
+from cronstable_daemon.refusals.codes import Code
 
 REPO = Path(__file__).parents[2]
 DOCS = REPO / "docs"

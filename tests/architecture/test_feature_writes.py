@@ -12,6 +12,7 @@ MUTATORS = {
     *("add", "append", "appendleft", "extend", "insert", "set", "setdefault", "update", "sort", "reverse"),
     *("clear", "discard", "pop", "popitem", "popleft", "remove", "difference_update", "intersection_update"),
 }
+CORE = ("cronstable.", "cronstable_daemon.engine.", "cronstable_daemon.lifecycle.")
 FILLED_BY_FEATURES = "SnapshotFields"
 
 
@@ -40,7 +41,7 @@ def find_declared_fields(tree):
 
 def find_host_objects(tree):
     """Return the host's class for each parameter and field that is annotated with one."""
-    imports = (node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module.startswith("cronstable."))
+    imports = (node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module.startswith(CORE))
     classes = {alias.asname or alias.name for node in imports for alias in node.names}
     found = {}
     for node in ast.walk(tree):
@@ -70,7 +71,7 @@ def test_no_feature_writes_a_field_of_the_core(host_sources):
 
 
 EXAMPLE = """
-from cronstable.engine.claims.client import ClaimLogClient
+from cronstable_daemon.engine.claims.client import ClaimLogClient
 
 class Watch:
     _claims: ClaimLogClient

@@ -1,4 +1,4 @@
-"""Checks that the plugin framework works without the engine."""
+"""Checks that the plugin framework works without the daemon."""
 
 import json
 import subprocess
@@ -12,12 +12,12 @@ from tests.daemons import get_plugins
 
 pytestmark = pytest.mark.slow
 
-BLOCKED = ("cronstable.engine", "cronstable.daemon", "cronstable.cli", "cronstable.testing")
+BLOCKED = ("cronstable_daemon", "cronstable.testing")
 # With None in sys.modules, the import of a package, or of anything in it, raises ModuleNotFoundError.
 RUN_BLOCKED = f"import runpy, sys; sys.modules.update(dict.fromkeys({BLOCKED})); runpy.run_path(sys.argv[1])"
 
 
-def test_the_framework_loads_plugins_validates_and_elects_without_the_engine(tmp_path):
+def test_the_framework_loads_plugins_validates_and_elects_without_the_daemon(tmp_path):
     command = [sys.executable, "-c", RUN_BLOCKED, Path(__file__).with_name("host_alone.py")]
     done = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, timeout=300, check=False)
     assert done.returncode == 0, done.stderr

@@ -62,8 +62,10 @@ def test_opening_a_store_loads_none_of_the_daemons_values(imported_by: ImportedB
     stores = ", ".join(f"cronstable_{name}.state" for name in ("fs", "postgres", "redis", "etcd"))
     loaded = imported_by("-c", f"import cronstable_once.command, {stores}")
     assert "cronstable.config.one_section" in loaded
-    assert not loaded & {"cronstable.plugin.contract.host", "cronstable.model.runs", "cronstable.engine"}
+    assert not loaded & {"cronstable.plugin.contract.host", "cronstable.model.runs", "cronstable_daemon.engine"}
 
 
 def test_the_hooks_of_the_web_import_no_aiohttp(imported_by: ImportedBy) -> None:
-    assert "aiohttp" not in imported_by("-c", "import cronstable_builtin.web as web; list(web.cronstable_services())")
+    assert "aiohttp" not in imported_by(
+        "-c", "import cronstable_daemon.builtin.web as web; list(web.cronstable_services())"
+    )

@@ -74,13 +74,13 @@ def test_the_host_names_no_plugin_outside_its_hint_table(host_sources: Sources, 
             assert not [name for name in imports(tree) if name.split(".")[0] in names], path
 
 
-def test_the_host_names_the_package_of_builtin_plugins_only_in_its_list_and_one_forwarding(
+def test_the_host_names_the_daemon_only_in_its_list_and_one_forwarding(
     host_sources: Sources,
 ) -> None:
     naming = {
         str(path)
         for path, tree in host_sources.items()
-        if path.parts[0] == "cronstable" and any("cronstable_builtin" in text for text in texts(tree))
+        if path.parts[0] == "cronstable" and any("cronstable_daemon" in text for text in texts(tree))
     }
     assert naming == {"cronstable/plugin/builtins.py", "cronstable/testing/sim/__init__.py"}
 
@@ -110,7 +110,7 @@ def test_only_the_claims_package_and_the_simulator_reach_into_the_claim_log(host
 
 def test_there_is_no_import_cycle_even_in_functions_or_type_checking_blocks(plugin_sources):
     plugins = {path.parts[3] for path in plugin_sources}
-    graph = grimp.build_graph("cronstable", "cronstable_builtin", *plugins, cache_dir=None)
+    graph = grimp.build_graph("cronstable", "cronstable_daemon", *plugins, cache_dir=None)
     imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
     order = list(graphlib.TopologicalSorter(imports).static_order())  # raises CycleError with the cycle
-    assert order.index("cronstable.model.job") < order.index("cronstable.daemon.assembly")
+    assert order.index("cronstable.model.job") < order.index("cronstable_daemon.assembly")

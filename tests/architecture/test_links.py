@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 REPO = Path(__file__).parents[2]
-PRODUCT = ("cronstable", "cronstable_builtin", "plugins/*/src", "packaging", "example", "benchmarks")
+PRODUCT = ("cronstable", "cronstable_daemon", "plugins/*/src", "packaging", "example", "benchmarks")
 TESTS = ("tests", "plugins/*/tests")
 PAGE_NAME = r"(?<![\w/.*-])[\w./-]+\.md\b(?:#[\w-]+)?"
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from cronstable_builtin.web.documents.job_state import add_states
+from cronstable_daemon.builtin.web.documents.job_state import add_states
 from tests.browser.checks import CLUSTER
 
 CHECKS = Path(__file__).with_name("checks.js").read_text("utf-8")

@@ -7,7 +7,7 @@ import pytest
 import yaml
 from playwright.sync_api import expect
 
-from cronstable.cli.main import run
+from cronstable_daemon.cli.main import run
 from tests.browser.conftest import confirm
 
 DUE = "2026-01-01T02:30:00Z"

@@ -13,7 +13,7 @@ import yaml
 from jsonschema import validate
 from playwright.sync_api import expect
 
-from cronstable.cli.main import run
+from cronstable_daemon.cli.main import run
 
 
 class Handler(BaseHTTPRequestHandler):

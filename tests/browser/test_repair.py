@@ -8,7 +8,7 @@ import pytest
 import yaml
 from playwright.sync_api import expect
 
-from cronstable.cli.main import run
+from cronstable_daemon.cli.main import run
 from tests.live.backends import create_postgres
 from tests.terminal import shorten
 

@@ -9,7 +9,7 @@ import pytest
 import yaml
 from playwright.sync_api import expect
 
-from cronstable.cli.main import run
+from cronstable_daemon.cli.main import run
 
 RETRY = {"retry": {"maximumRetries": 2, "initialDelay": 900, "maximumDelay": 900, "backoffMultiplier": 1}}
 HEALTH = {"backup": "stuck", "export": "missed", "payout": "retrying"}

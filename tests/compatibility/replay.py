@@ -16,14 +16,14 @@ from msgspec import convert
 
 from cronstable.api import Document, LeaseRecord
 from cronstable.builtin.memory_state import Contents
-from cronstable.cli.state.commands import state_command
 from cronstable.config import load
-from cronstable.engine.claims.rules import clocks
 from cronstable.leadership import CasBackend
 from cronstable.plugin.manager import load_factory
 from cronstable.system.http import HttpxClient
 from cronstable.testing.clock import VirtualLoop
 from cronstable.testing.memory import MemoryLease
+from cronstable_daemon.cli.state.commands import state_command
+from cronstable_daemon.engine.claims.rules import clocks
 from tests.compatibility.stores import STORES
 from tests.conftest import RELEASES, IdleTimeLoop
 from tests.daemons import Fleet, Node

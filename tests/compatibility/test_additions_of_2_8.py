@@ -13,10 +13,10 @@ from msgspec import convert
 
 from cronstable.api import Actor, Refused, Resume, template_variables
 from cronstable.election.rules.seen_write import SeenWrite
-from cronstable.engine.gate.rules.pauses import decode_changes
-from cronstable.engine.state.rules import late_rows
 from cronstable.testing.clock import until
-from cronstable_builtin.cluster_view.rules.node_status import NodeStatus
+from cronstable_daemon.engine.gate.rules.pauses import decode_changes
+from cronstable_daemon.engine.state.rules import late_rows
+from cronstable_daemon.features.cluster_view.rules.node_status import NodeStatus
 from tests.audits import ask
 from tests.compatibility.replay import load_story, open_store, run_daemon
 from tests.daemons import DUE, REPORT, Fleet, virtual

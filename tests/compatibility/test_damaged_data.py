@@ -21,15 +21,15 @@ from cronstable_k8s import claim_log, reboot_marks
 from cronstable_k8s import record as k8s_record
 from cronstable_k8s import store as k8s_store
 
-from cronstable.cli.state import archive
-from cronstable.engine.claims.rules import handover_notes
-from cronstable.engine.claims.rules import records as claim_records
-from cronstable.engine.claims.rules.types import Ledger
-from cronstable.engine.gate.rules import pauses
-from cronstable.engine.missed.rules import missed
-from cronstable.engine.recovery import old_streams
-from cronstable.engine.retry.rules import records as retry_records
-from cronstable.engine.state.rules import counters, records, retention, slots
+from cronstable_daemon.cli.state import archive
+from cronstable_daemon.engine.claims.rules import handover_notes
+from cronstable_daemon.engine.claims.rules import records as claim_records
+from cronstable_daemon.engine.claims.rules.types import Ledger
+from cronstable_daemon.engine.gate.rules import pauses
+from cronstable_daemon.engine.missed.rules import missed
+from cronstable_daemon.engine.recovery import old_streams
+from cronstable_daemon.engine.retry.rules import records as retry_records
+from cronstable_daemon.engine.state.rules import counters, records, retention, slots
 from tests.state_items import read_backup, write_backup
 
 pytestmark = pytest.mark.slow

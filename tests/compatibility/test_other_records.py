@@ -27,7 +27,7 @@ from tests.daemons import Fleet
 
 RUN_COMMANDS = """
 import json, sys
-from cronstable.cli.main import run
+from cronstable_daemon.cli.main import run
 
 for arguments in json.load(sys.stdin):
     assert run(["once", "eu/invoices", "-c", "cronstable.yaml", *arguments]) == 0

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.cli.main import run
 from cronstable.testing.clock import run_virtual
-from cronstable_builtin.remote.client import NodeClient
+from cronstable_daemon.cli.main import run
+from cronstable_daemon.cli.remote.client import NodeClient
 from tests.compatibility.answers import play
 from tests.compatibility.replay import list_releases
 from tests.conftest import LAST_RELEASE

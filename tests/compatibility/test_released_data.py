@@ -11,16 +11,16 @@ import pytest
 from click.testing import CliRunner
 
 from cronstable.api import ConfiguredStore
-from cronstable.cli.state.commands import state_command
-from cronstable.engine.claims.rules import records as claim_records
-from cronstable.engine.gate.rules import pauses
-from cronstable.engine.missed.rules import missed
-from cronstable.engine.recovery import old_streams
-from cronstable.engine.retry.rules import records as retry_records
-from cronstable.engine.schedule.rules import reboot
-from cronstable.engine.state.rules import counters, records, retention
 from cronstable.model.runs import Outcome, RunKey, Trigger
 from cronstable.testing.clock import run_virtual
+from cronstable_daemon.cli.state.commands import state_command
+from cronstable_daemon.engine.claims.rules import records as claim_records
+from cronstable_daemon.engine.gate.rules import pauses
+from cronstable_daemon.engine.missed.rules import missed
+from cronstable_daemon.engine.recovery import old_streams
+from cronstable_daemon.engine.retry.rules import records as retry_records
+from cronstable_daemon.engine.schedule.rules import reboot
+from cronstable_daemon.engine.state.rules import counters, records, retention
 from tests.compatibility.replay import CONFIG, ReleasedNode
 from tests.daemons import Fleet
 

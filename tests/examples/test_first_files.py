@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from cronstable.cli.init import write_starter
 from cronstable.config import format_findings, load
 from cronstable.model.job import reads_stdout
+from cronstable_daemon.cli.init import write_starter
 from tests.daemons import get_plugins
 
 EXAMPLES = Path(__file__).parents[2] / "example"

@@ -36,7 +36,7 @@ def install():
 def compile_modules():
     """Write the bytecode of the sources and libraries. The guest cannot, so each daemon would compile for minutes."""
     project = Path(__file__).parents[2]
-    sources = [project / "cronstable", project / "cronstable_builtin", *project.glob("plugins/*/src")]
+    sources = [project / "cronstable", project / "cronstable_daemon", *project.glob("plugins/*/src")]
     # Some libraries ship files that do not compile.
     subprocess.run([sys.executable, "-m", "compileall", "-qq", *sources, sysconfig.get_path("purelib")], check=False)
 

@@ -8,11 +8,11 @@ from cronstable.plugin.manager import load_plugins
 
 MODULES = (
     "anyio._backends._asyncio",
-    "cronstable.cli.main",
-    "cronstable.cli.serve",
-    "cronstable.cli.subcommand",
-    "cronstable_builtin.trial.command",
-    "cronstable_builtin.web.service",
+    "cronstable_daemon.cli.main",
+    "cronstable_daemon.cli.serve",
+    "cronstable_daemon.cli.subcommand",
+    "cronstable_daemon.cli.trial.command",
+    "cronstable_daemon.builtin.web.service",
     "httpcore",
     "httpx",
     "jinja2.sandbox",

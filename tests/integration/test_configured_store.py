@@ -10,9 +10,9 @@ from click.testing import CliRunner
 from cronstable_once import Once
 
 from cronstable.api import ConfiguredStore, InvalidSettings, StoreUnavailable
-from cronstable.cli.state.commands import state_command
-from cronstable.engine.state.rules.records import encode
-from cronstable.engine.state.rules.retention import MANIFEST_INTERVAL, Manifest
+from cronstable_daemon.cli.state.commands import state_command
+from cronstable_daemon.engine.state.rules.records import encode
+from cronstable_daemon.engine.state.rules.retention import MANIFEST_INTERVAL, Manifest
 
 DAEMON = """
 jobs:

@@ -24,11 +24,11 @@ from cronstable.plugin.manager import load_plugins
 from cronstable.system.clock import SystemClock
 from cronstable.system.http import HttpxClient
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.http.connections import share_connections
-from cronstable_builtin.http.runner import HttpRunner
-from cronstable_builtin.http.settings import parse as parse_http
-from cronstable_builtin.web.server.listeners import load_tls
-from cronstable_builtin.web.settings import Tls
+from cronstable_daemon.builtin.http.connections import share_connections
+from cronstable_daemon.builtin.http.runner import HttpRunner
+from cronstable_daemon.builtin.http.settings import parse as parse_http
+from cronstable_daemon.builtin.web.server.listeners import load_tls
+from cronstable_daemon.builtin.web.settings import Tls
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 

@@ -23,10 +23,10 @@ from cronstable.system.http import HttpxClient
 from cronstable.testing.clock import VirtualClock, until
 from cronstable.testing.host import FakeHost
 from cronstable.testing.runner_contract import RunnerContract
-from cronstable_builtin.http import cronstable_runners
-from cronstable_builtin.http.connections import MAX_CONNECTIONS, SERVER_SHARES, ConnectionPool, share_connections
-from cronstable_builtin.http.runner import HttpRunner
-from cronstable_builtin.http.settings import parse
+from cronstable_daemon.builtin.http import cronstable_runners
+from cronstable_daemon.builtin.http.connections import MAX_CONNECTIONS, SERVER_SHARES, ConnectionPool, share_connections
+from cronstable_daemon.builtin.http.runner import HttpRunner
+from cronstable_daemon.builtin.http.settings import parse
 
 pytestmark = [pytest.mark.anyio, pytest.mark.integration]
 

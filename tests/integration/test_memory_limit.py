@@ -7,7 +7,7 @@ import psutil
 import pytest
 from click.testing import CliRunner
 
-from cronstable_builtin.remote.list_status import status_command
+from cronstable_daemon.cli.remote.list_status import status_command
 from tests.integration.daemon import wait_until
 
 pytestmark = pytest.mark.integration

@@ -5,8 +5,8 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from cronstable_builtin.remote.list_status import list_command, status_command
-from cronstable_builtin.remote.logs import logs_command
+from cronstable_daemon.cli.remote.list_status import list_command, status_command
+from cronstable_daemon.cli.remote.logs import logs_command
 from tests.integration.daemon import wait_until
 from tests.live.fleet import call, invoke, request
 from tests.live.mesh import Mesh

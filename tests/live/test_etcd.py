@@ -5,8 +5,8 @@ import signal
 
 import pytest
 
-from cronstable_builtin.remote.list_status import status_command
-from cronstable_builtin.remote.why import why_command
+from cronstable_daemon.cli.remote.list_status import status_command
+from cronstable_daemon.cli.remote.why import why_command
 from tests.integration.daemon import wait_until
 from tests.live.backends import run_etcd
 from tests.live.fleet import call, invoke

@@ -7,7 +7,7 @@ from datetime import datetime
 import pytest
 import trustme
 
-from cronstable.cli.main import run
+from cronstable_daemon.cli.main import run
 from tests.integration.daemon import wait_until
 from tests.live.fleet import ROUNDS, STAMP, Fleet, call
 from tests.live.mesh import BOUND, INTERVAL, LONG_TIMEOUT, SLACK, TIMEOUT, Mesh, settle

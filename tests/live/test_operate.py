@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from click.testing import CliRunner
 
-from cronstable.cli.registry import list_commands
+from cronstable_daemon.cli.registry import list_commands
 from tests.integration.daemon import wait_until
 from tests.integration.forks import Fork
 from tests.live.backends import on_backends

@@ -166,7 +166,7 @@ def test_the_output_has_nothing_of_an_encrypted_file(line, shown):
 
 
 def test_the_commands_still_print_the_words_that_the_role_looks_for():
-    source = (REPO / "cronstable_builtin/control/drain_commands.py").read_text()
+    source = (REPO / "cronstable_daemon/features/control/drain_commands.py").read_text()
     assert [words for words in upgrade.NO_DRAIN if words not in source] == []
 
 

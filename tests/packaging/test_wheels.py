@@ -46,13 +46,13 @@ def test_no_distribution_asks_for_a_pre_release(metadata: Mapping[str, Message])
 
 
 def test_the_host_ships_py_typed(wheels: Wheels) -> None:
-    assert {"cronstable/py.typed", "cronstable_builtin/py.typed"} <= set(list_members(wheels["cronstable"]))
+    assert {"cronstable/py.typed", "cronstable_daemon/py.typed"} <= set(list_members(wheels["cronstable"]))
 
 
 def test_a_wheel_has_every_file_of_its_package_and_nothing_else(wheels: Wheels, projects: Mapping[str, Path]) -> None:
     for name, wheel in wheels.items():
         source = projects[name] / ("." if name == "cronstable" else "src")
-        packages = ["cronstable", "cronstable_builtin"] if name == "cronstable" else [name.replace("-", "_")]
+        packages = ["cronstable", "cronstable_daemon"] if name == "cronstable" else [name.replace("-", "_")]
         paths = [path for package in packages for path in (source / package).rglob("*")]
         files = {path.relative_to(source).as_posix() for path in paths if path.is_file()}
         expected = {path for path in files if "__pycache__" not in path}

@@ -9,7 +9,7 @@ from functools import cached_property
 from itertools import pairwise
 
 from cronstable.api import Outcome, RunRecord, WaitingAttempt
-from cronstable.engine.retry.rules.ownership import LOCK_TTL
+from cronstable_daemon.engine.retry.rules.ownership import LOCK_TTL
 from tests.daemons import DUE
 from tests.seeded.plan import TTL, WINDOW, Job, Plan
 

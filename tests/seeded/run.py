@@ -11,7 +11,7 @@ from anyio._backends._asyncio import CancelScope
 
 from cronstable.api import StartRun
 from cronstable.testing.clock import run_virtual
-from cronstable_builtin.audit.histories import SETTLING_TIME
+from cronstable_daemon.features.audit.histories import SETTLING_TIME
 from tests.audits import take_account
 from tests.daemons import DUE
 from tests.seeded.actor import Actor

@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 
 from cronstable.api import Admission, OccurrenceStatus
-from cronstable.engine.admission.lookups import StatusLookups
-from cronstable.engine.admission.rules import queue as line
-from cronstable.engine.admission.rules.occupancy import Occupancy
-from cronstable.engine.admission.rules.view import View
-from cronstable.engine.claims.rules.waits import WaitTracker
+from cronstable_daemon.engine.admission.lookups import StatusLookups
+from cronstable_daemon.engine.admission.rules import queue as line
+from cronstable_daemon.engine.admission.rules.occupancy import Occupancy
+from cronstable_daemon.engine.admission.rules.view import View
+from cronstable_daemon.engine.claims.rules.waits import WaitTracker
 from tests.seeded.draw import Mix, draw_plan
 from tests.seeded.run import run_plan
 

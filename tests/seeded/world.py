@@ -14,8 +14,6 @@ from msgspec import structs
 
 from cronstable.api import Capability, NotDelivered, ObserverProvider, StartRun, StoreInfo, StoreUnavailable, Topology
 from cronstable.builtin.memory_state import MemoryStateStore
-from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.state.rules.records import decode_run
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable.model.clock import Instant
 from cronstable.model.decision import UNSTORED
@@ -24,6 +22,8 @@ from cronstable.model.runs import identify_row
 from cronstable.plugin.manager import Provided
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.memory import MemoryLeaseStore, Point
+from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.state.rules.records import decode_run
 from tests.calendars import add_ranges
 from tests.daemons import DUE, Fleet, Node, get_plugins
 from tests.expiry import set_expiry

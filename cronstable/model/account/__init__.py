@@ -1,4 +1,4 @@
-"""Says what has become of each occurrence of a job in a period. See cronstable_builtin/audit/README.md.
+"""Says what has become of each occurrence of a job in a period. See cronstable_daemon/features/audit/README.md.
 
 Start at ``JobHistory.judge`` in ``history.py``. It asks ``own_rows.py`` first, and ``ancestors.py`` for a child's skip.
 """

@@ -5,7 +5,7 @@
     result = simulate(Setup(jobs=jobs, backend="etcd", nodes=5, seconds=86_400, seed="7", kinds=(Kind.KILL,)))
     assert not result.violations, result.violations
 
-The same version, setup and seed give the same log, byte for byte. See cronstable_builtin/simulator/README.md.
+The same version, setup and seed give the same log, byte for byte. See cronstable_daemon/simulator/README.md.
 The simulator is a built-in plugin. This module only forwards the names of its ``public.py``, so start there.
 """
 
@@ -14,7 +14,7 @@ from importlib import import_module
 
 def __getattr__(name: str) -> object:
     """Import a public name on use (PEP 562)."""
-    public = import_module("cronstable_builtin.simulator.public")
+    public = import_module("cronstable_daemon.simulator.public")
     if name not in ("__all__", *public.__all__):
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(public, name)

@@ -13,7 +13,6 @@ from cronstable_redis.state import RedisStateStore
 from redis.crc import key_slot
 
 from cronstable.api import StoreUnavailable, Won
-from cronstable.cli.main import run
 from cronstable.testing.batch_contract import BatchContract
 from cronstable.testing.cas import CasServerHarness
 from cronstable.testing.clock import VirtualClock
@@ -21,6 +20,7 @@ from cronstable.testing.host import FakeHost
 from cronstable.testing.lease_contract import A, LeaseStoreContract, expect_held
 from cronstable.testing.proxy import TcpProxy
 from cronstable.testing.state_contract import StateStoreContract, data_of
+from cronstable_daemon.cli.main import run
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 

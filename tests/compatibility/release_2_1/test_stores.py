@@ -10,9 +10,9 @@ import pytest
 import yaml
 
 from cronstable.api import StartRun
-from cronstable.engine.state.rules import records
 from cronstable.testing.clock import until
-from cronstable_builtin.cluster_view.rules import messages
+from cronstable_daemon.engine.state.rules import records
+from cronstable_daemon.features.cluster_view.rules import messages
 from tests.compatibility.replay import expect_backup, open_store, read_time, run_daemon, run_state_command
 from tests.compatibility.stores import STORES
 from tests.daemons import Fleet

@@ -19,7 +19,7 @@ import time
 from functools import partial
 from pathlib import Path
 
-from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH
+from cronstable_daemon.engine.schedule.rules.reboot import BOOT_ID_PATH
 from tests.compatibility.recording import record_stores, run_release
 from tests.compatibility.release_2_4 import record as release_2_4
 from tests.compatibility.release_2_5 import record as release_2_5

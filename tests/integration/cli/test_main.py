@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.cli.registry import list_commands
+from cronstable_daemon.cli.registry import list_commands
 
 pytestmark = pytest.mark.slow
 
@@ -47,7 +47,7 @@ def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:
     ("arguments", "unused"),
     [
         ("-v -c {file}", "anyio asyncio click rich cronstable.model.admission cronstable.model.runs"),
-        ("--log-level none", "click msgspec pluggy cronstable.model cronstable_builtin.remote.client"),
+        ("--log-level none", "click msgspec pluggy cronstable.model cronstable_daemon.cli.remote.client"),
         ("status --socket {file}.sock", "anyio jsonschema yaml pluggy stevedore cronstable_fs"),
         ("health --socket {file}.sock", "anyio jsonschema"),
     ],
@@ -55,8 +55,8 @@ def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:
 def test_a_command_loads_only_what_it_uses(tmp_path: Path, arguments: str, unused: str) -> None:
     (file := tmp_path / "a.yaml").write_text(GOOD)
     loaded = list_loaded_modules(*arguments.format(file=file).split())
-    assert "cronstable.cli.main" in loaded
-    assert loaded.intersection(f"{unused} {ON_DEMAND} cronstable.engine aiohttp psutil".split()) == set()
+    assert "cronstable_daemon.cli.main" in loaded
+    assert loaded.intersection(f"{unused} {ON_DEMAND} cronstable_daemon.engine aiohttp psutil".split()) == set()
 
 
 @pytest.mark.parametrize("has_web", [False, True])
@@ -64,38 +64,15 @@ def test_a_daemon_that_runs_one_command_loads_only_what_it_uses(tmp_path: Path, 
     web = "web: {listen: ['http://127.0.0.1:0']}\n" if has_web else ""
     (file := tmp_path / "a.yaml").write_text(web + "jobs: [{name: stop, command: kill $OWN_PID, schedule: '@reboot'}]")
     loaded = list_loaded_modules("-c", str(file))
-    unused = "click rich cronstable.testing cronstable_builtin.remote.client cronstable_builtin.simulator.engine"
-    assert "cronstable_builtin.control.feature" in loaded
+    unused = "click rich cronstable.testing cronstable_daemon.cli.remote.client cronstable_daemon.simulator.engine"
+    assert "cronstable_daemon.features.control.feature" in loaded
     assert ("aiohttp" in loaded) == has_web
     assert loaded.intersection(f"{unused} {ON_DEMAND}".split()) == set()
 
 
-@pytest.mark.parametrize(
-    ("arguments", "code", "text"),
-    [
-        ("--help", 0, "see what happened:\n  next "),
-        ("next hello -c {file}", 0, "hello: "),
-        ("explain hello -c {file}", 0, "(UTC)"),
-        ("status", 2, "there is no command 'status'"),
-    ],
-)
-def test_the_local_commands_work_without_the_builtin_plugins(
-    tmp_path: Path, arguments: str, code: int, text: str
-) -> None:
-    (file := tmp_path / "a.yaml").write_text(
-        "jobs: [{name: hello, command: 'true', schedule: '@daily', timezone: UTC}]"
-    )
-    program = "import sys; sys.modules['cronstable_builtin'] = None; from cronstable.cli import main; sys.exit(main())"
-    command = [sys.executable, "-c", program, *arguments.format(file=file).split()]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
-    assert done.returncode == code, done.stderr
-    assert text in done.stdout + done.stderr
-    assert "warning" not in done.stderr
-
-
 PRINT_HELP = """
 import sys
-from cronstable.cli.main import run
+from cronstable_daemon.cli.main import run
 
 for command in sys.argv[1:]:
     print("exit", run([*command.split(), "-h"]), end="\\0")

@@ -12,8 +12,8 @@ import anyio
 import pytest
 
 from cronstable.api import ConfiguredStore, Outcome, RunKey, RunRecord, Schedule
-from cronstable.cli.main import run
-from cronstable.engine.state.rules.records import encode, encode_run
+from cronstable_daemon.cli.main import run
+from cronstable_daemon.engine.state.rules.records import encode, encode_run
 from tests.integration.daemon import wait_until
 
 pytestmark = pytest.mark.integration

@@ -16,9 +16,9 @@ import click
 import pytest
 import yaml
 
-from cronstable.cli.main import run
-from cronstable.cli.registry import list_commands
-from cronstable_builtin.remote import logs
+from cronstable_daemon.cli.main import run
+from cronstable_daemon.cli.registry import list_commands
+from cronstable_daemon.cli.remote import logs
 from tests.integration.daemon import DEADLINE, Daemon
 
 pytestmark = pytest.mark.integration

@@ -5,9 +5,9 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from cronstable.cli.main import run
-from cronstable_builtin.remote import overlap
-from cronstable_builtin.remote.repair import rerun as rerun_module
+from cronstable_daemon.cli.main import run
+from cronstable_daemon.cli.remote import overlap
+from cronstable_daemon.cli.remote.repair import rerun as rerun_module
 from tests.terminal import shorten
 
 pytestmark = pytest.mark.integration

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cronstable.cli.main import run
+from cronstable_daemon.cli.main import run
 from tests.integration.daemon import DEADLINE, Daemon
 
 pytestmark = pytest.mark.integration

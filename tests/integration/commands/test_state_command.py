@@ -13,10 +13,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from cronstable.api import ConfiguredStore, Held, Holder, StateStore
-from cronstable.cli.state import commands as command
-from cronstable.cli.state.copy import Prefix
-from cronstable.engine.state.rules.records import encode
-from cronstable.engine.state.rules.retention import MANIFEST_INTERVAL, Manifest
+from cronstable_daemon.cli.state import commands as command
+from cronstable_daemon.cli.state.copy import Prefix
+from cronstable_daemon.engine.state.rules.records import encode
+from cronstable_daemon.engine.state.rules.retention import MANIFEST_INTERVAL, Manifest
 from tests.state_items import make_item, read_backup, write_backup
 
 pytestmark = pytest.mark.integration

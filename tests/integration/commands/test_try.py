@@ -17,8 +17,8 @@ import click
 import pytest
 
 from cronstable.model.runs import explain_failure
-from cronstable_builtin.trial.environment import build_environment
-from cronstable_builtin.trial.inputs import check_user
+from cronstable_daemon.cli.trial.environment import build_environment
+from cronstable_daemon.cli.trial.inputs import check_user
 from tests.daemons import make_job
 from tests.integration.daemon import DEADLINE, Daemon, wait_until
 from tests.integration.forks import run_forked
@@ -35,7 +35,7 @@ ME = pwd.getpwuid(os.geteuid()).pw_name
 NEEDS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can switch users")
 TRY_EACH = """
 import sys
-from cronstable.cli.subcommand import invoke
+from cronstable_daemon.cli.subcommand import invoke
 
 for name in sys.argv[2:]:
     given = ["-p", "SHOP=south"] if name == "params" else []
@@ -376,8 +376,8 @@ def test_a_job_of_the_service_gets_its_variables_or_is_refused(tmp_path, file, c
         {"name": "plain", "command": "true", "user": getpass.getuser()},
     )
     (tmp_path / "cronstable.service").write_text("[Service]\nUser=another\n")
-    set_up = f"from cronstable_builtin.trial import service as s; s.DEFAULT_CONFIG, s._FILES = '.', [{file!r}]\n"
-    set_up += "from cronstable.cli import service_user; service_user._UNIT_FOLDERS = ['.']"
+    set_up = f"from cronstable_daemon.cli.trial import service as s; s.DEFAULT_CONFIG, s._FILES = '.', [{file!r}]\n"
+    set_up += "from cronstable_daemon.cli import service_user; service_user._UNIT_FOLDERS = ['.']"
     command = [sys.executable, "-c", set_up + TRY_EACH, "out", "key", "shell", "plain"]
     streams = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
     done = subprocess.run(command, cwd=tmp_path, timeout=DEADLINE, check=True, **streams)
@@ -390,8 +390,10 @@ def test_a_job_of_the_service_gets_its_variables_or_is_refused(tmp_path, file, c
 def test_a_job_that_does_not_inherit_lacks_the_services_variables(tmp_path, options):
     (file := tmp_path / "default").write_text("OF_SERVICE=1\nPATH=/of/service\nLC_TIME=C\n")
     write_jobs(tmp_path, {"command": 'env; : "$OF_SERVICE"', "inheritEnvironment": False})
-    set_up = f"from cronstable_builtin.trial import service as s; s.DEFAULT_CONFIG, s._FILES = '.', [{str(file)!r}]\n"
-    script = f"{set_up}from cronstable.cli.subcommand import invoke; import sys; invoke('try', sys.argv[1:])"
+    set_up = (
+        f"from cronstable_daemon.cli.trial import service as s; s.DEFAULT_CONFIG, s._FILES = '.', [{str(file)!r}]\n"
+    )
+    script = f"{set_up}from cronstable_daemon.cli.subcommand import invoke; import sys; invoke('try', sys.argv[1:])"
     command = [sys.executable, "-c", script, "job", "-c", ".", "-e", "GIVEN=1", *options]
     done = subprocess.run(command, cwd=tmp_path, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True)
     assert {"LC_TIME=C", "GIVEN=1", f"USER={ME}"} <= set(done.stdout.split())

@@ -5,8 +5,8 @@ import shutil
 
 import pytest
 
-from cronstable.cli import subcommand
-from cronstable.cli.loading import load_once
+from cronstable_daemon.cli import subcommand
+from cronstable_daemon.cli.loading import load_once
 from tests.packaging.pages import REPO
 
 JOB = {"name": "job", "command": "true", "schedule": "@daily"}

@@ -8,9 +8,9 @@ import pytest
 
 from cronstable.config import format_findings, load
 from cronstable.config.shell_text import remove_quoted
-from cronstable.engine.runs.prepare import prepare
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
+from cronstable_daemon.engine.runs.prepare import prepare
 from tests.daemons import get_plugins, virtual
 
 

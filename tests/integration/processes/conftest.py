@@ -11,15 +11,15 @@ import pytest
 import yaml
 
 from cronstable.cron.expression import Schedule
-from cronstable.engine.journal.capture import LineBatch
-from cronstable.engine.journal.request import RunRequest
-from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey, RunRecord
 from cronstable.process.process_scan import ProcessScanner, create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
+from cronstable_daemon.engine.journal.capture import LineBatch
+from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
 from tests.masks import make_secrets
 

@@ -9,11 +9,11 @@ from typing import Any
 import anyio
 import pytest
 
-from cronstable.engine.journal.request import Cancellation, RunRequest
-from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import Job
 from cronstable.model.runs import EXECUTION_TIMEOUT, Outcome, RunKey, RunRecord
 from cronstable.testing.clock import until
+from cronstable_daemon.engine.journal.request import Cancellation, RunRequest
+from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

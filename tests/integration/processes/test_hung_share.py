@@ -8,13 +8,13 @@ import anyio
 import psutil
 import pytest
 
-from cronstable.engine.journal.request import RunRequest
 from cronstable.model.runs import Outcome, RunKey
 from cronstable.process.plugin_processes import HostProcesses
 from cronstable.process.spawn import SpawnSpec
 from cronstable.testing.clock import until
-from cronstable_builtin.resources.memory_use import ProcessTracker, exceeds
-from cronstable_builtin.resources.observer import sample_tree
+from cronstable_daemon.builtin.resources.memory_use import ProcessTracker, exceeds
+from cronstable_daemon.builtin.resources.observer import sample_tree
+from cronstable_daemon.engine.journal.request import RunRequest
 from tests.commands import run_command
 from tests.shares import Share
 

@@ -9,9 +9,9 @@ from contextlib import contextmanager
 import psutil
 import pytest
 
-from cronstable_builtin.resources import memory_use
-from cronstable_builtin.resources.memory_use import ProcessTracker, exceeds
-from cronstable_builtin.resources.process_facts import Sizes
+from cronstable_daemon.builtin.resources import memory_use
+from cronstable_daemon.builtin.resources.memory_use import ProcessTracker, exceeds
+from cronstable_daemon.builtin.resources.process_facts import Sizes
 
 pytestmark = pytest.mark.integration
 

@@ -11,11 +11,11 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from cronstable.engine.journal.request import RunRequest
-from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import Job
 from cronstable.model.policies import FailsWhen
 from cronstable.model.runs import RunKey, RunRecord
+from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from cronstable.engine.journal.request import RunRequest
 from cronstable.model.runs import LAUNCH_FAILED, RunKey
 from cronstable.process import exec_paths, setpriv, spawn
 from cronstable.process.clean_environment import STANDARD_PATH
+from cronstable_daemon.engine.journal.request import RunRequest
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

@@ -14,14 +14,14 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from cronstable.engine.journal.request import FORCED_KILL_GRACE, Cancellation, RunRequest
-from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import Job
 from cronstable.model.policies import FailsWhen
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
 from cronstable.process.posix_spawn import keep_descriptors_from_children
 from cronstable.process.spawn import PosixSpawner
 from cronstable.testing.clock import until
+from cronstable_daemon.engine.journal.request import FORCED_KILL_GRACE, Cancellation, RunRequest
+from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

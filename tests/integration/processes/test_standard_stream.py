@@ -16,7 +16,6 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from cronstable.engine.journal.request import RunRequest
 from cronstable.model.runs import RunKey
 from cronstable.process import blocked_writers, standard_stream
 from cronstable.process.standard_stream import CLOSED, STALLED, PosixStream
@@ -24,6 +23,7 @@ from cronstable.system import console
 from cronstable.system.console import Console
 from cronstable.system.threads import ThreadLanes
 from cronstable.testing.clock import until
+from cronstable_daemon.engine.journal.request import RunRequest
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

@@ -180,7 +180,7 @@ async def test_a_helper_that_hangs_is_given_up(
     hanging.chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(hanging))
     for name in ("QUICK_START", "SLOW_START", "START_TIMEOUT"):
-        monkeypatch.setattr(f"cronstable.engine.runs.command.{name}", 0.1)
+        monkeypatch.setattr(f"cronstable_daemon.engine.runs.command.{name}", 0.1)
     with anyio.fail_after(20):
         record = await run("true", user="nobody")
     assert "no answer within 0.1 s from the helper" in (record.fail_reason or "")
@@ -194,9 +194,9 @@ from datetime import UTC
 from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey
-from cronstable.engine.runs.command import RunTools
+from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
-from cronstable.engine.journal.request import RunRequest
+from cronstable_daemon.engine.journal.request import RunRequest
 from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from cronstable_builtin.remote import client, logs, polling
-from cronstable_builtin.remote.client import NODE_TIMEOUT, STREAM_TIMEOUT, NodeClient
-from cronstable_builtin.remote.log_writer import LineWriter
-from cronstable_builtin.remote.logs import logs_command
+from cronstable_daemon.cli.remote import client, logs, polling
+from cronstable_daemon.cli.remote.client import NODE_TIMEOUT, STREAM_TIMEOUT, NodeClient
+from cronstable_daemon.cli.remote.log_writer import LineWriter
+from cronstable_daemon.cli.remote.logs import logs_command
 
 AT = "2026-11-30T19:50:00+00:00"
 

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from cronstable_builtin.remote import polling
-from cronstable_builtin.remote.run import run_command
+from cronstable_daemon.cli.remote import polling
+from cronstable_daemon.cli.remote.run import run_command
 
 ROW = {"run_id": "r1", "outcome": "success", "exit_code": 0, "duration": 2.0, "fail_reason": None}
 IDLE = {"running": False}

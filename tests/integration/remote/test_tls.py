@@ -9,7 +9,7 @@ import pytest
 import trustme
 from click.testing import CliRunner
 
-from cronstable_builtin.remote.health import health_command
+from cronstable_daemon.cli.remote.health import health_command
 
 CA = trustme.CA()
 OWN, SIBLING, LOOPBACK = (CA.create_child_ca().issue_cert(name) for name in ("node-a", "node-b", "127.0.0.1"))

@@ -14,11 +14,11 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from cronstable.cli.main import run as run_cli
 from cronstable.model.clock import Instant
 from cronstable.model.decision import REASON_TEXTS, Reason
-from cronstable_builtin.remote.client import create_client
-from cronstable_builtin.remote.why import why_command
+from cronstable_daemon.cli.main import run as run_cli
+from cronstable_daemon.cli.remote.client import create_client
+from cronstable_daemon.cli.remote.why import why_command
 
 NEW_YEAR = 1_767_225_600  # 2026-01-01T00:00:00Z
 
@@ -453,7 +453,7 @@ def test_wrong_usage_ends_with_2(arguments: tuple[str, ...]) -> None:
 
 
 def test_a_missing_node_address_lists_the_options(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cronstable_builtin.remote.node_options.DEFAULT_CONFIG", "/nowhere/at/all")
+    monkeypatch.setattr("cronstable_daemon.cli.remote.node_options.DEFAULT_CONFIG", "/nowhere/at/all")
     result = why("backup")
     assert result.exit_code == 2
     assert "which node? --url http://HOST:PORT, --socket PATH, -c CONFIG, or CRONSTABLE_URL" in result.stderr

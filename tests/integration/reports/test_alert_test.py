@@ -10,8 +10,8 @@ from click.testing import CliRunner
 from msgspec import structs
 
 from cronstable.api import HealthChange, LeaderChange, NotifierBackend, QuorumLoss, Report, template_variables
-from cronstable.cli.alert_test import command
 from cronstable.plugin.manager import PluginInfo, Provided, load_plugins
+from cronstable_daemon.cli.alert_test import command
 
 pytestmark = pytest.mark.integration
 

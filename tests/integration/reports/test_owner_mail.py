@@ -13,7 +13,7 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.offline_host import OfflineHost
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.clock import SystemClock
-from cronstable_builtin import mail, mailto, shell
+from cronstable_daemon.builtin import mail, mailto, shell
 from tests.daemons import make_job
 
 pytestmark = [

@@ -8,7 +8,7 @@ import pytest
 from cronstable.plugin.contract.notifier import LeaderChange
 from cronstable.system.clock import SystemClock
 from cronstable.testing.host import FakeHost, RealHttp
-from cronstable_builtin import sentry
+from cronstable_daemon.builtin import sentry
 
 pytestmark = pytest.mark.integration
 

@@ -10,7 +10,7 @@ import pytest
 import trustme
 
 from cronstable.system.http import HttpxClient
-from cronstable_builtin.remote.client import create_client
+from cronstable_daemon.cli.remote.client import create_client
 
 pytestmark = pytest.mark.anyio
 

@@ -8,9 +8,9 @@ from unittest.mock import create_autospec, patch
 
 import anyio
 
-from cronstable_builtin.web import service
-from cronstable_builtin.web.server.connection import Connection
-from cronstable_builtin.web.server.listeners import ListenerManager
+from cronstable_daemon.builtin.web import service
+from cronstable_daemon.builtin.web.server.connection import Connection
+from cronstable_daemon.builtin.web.server.listeners import ListenerManager
 from tests.daemons import DUE, Fleet
 from tests.gossip import Gossip
 

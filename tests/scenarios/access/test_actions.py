@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from cronstable.api import Actor, Resume, StartRun
-from cronstable_builtin.control.actions import records
+from cronstable_daemon.features.control.actions import records
 from tests.daemons import virtual
 from tests.scenarios.access.sites import CONTROL, SITES, GossipSite, StoreSite, job
 from tests.terminal import type_in

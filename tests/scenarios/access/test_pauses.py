@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 from cronstable.api import Actor, Pause, PauseJobs, Refused, Resume, ResumeJobs
-from cronstable_builtin.remote import control
+from cronstable_daemon.cli.remote import control
 from tests.daemons import DUE, virtual
 from tests.scenarios.access.sites import CONTROL, SITES, StoreSite, job
 from tests.setups import SETUPS, GossipCluster, Guide, OneMachine

@@ -7,8 +7,8 @@ import anyio
 import pytest
 
 from cronstable.api import StartRefused, StartRun
-from cronstable_builtin.web.limits.details import HIDDEN, hide_details
-from cronstable_builtin.web.server.route_rights import STATE_AS_IS, STATE_WITH_DETAILS
+from cronstable_daemon.builtin.web.limits.details import HIDDEN, hide_details
+from cronstable_daemon.builtin.web.server.route_rights import STATE_AS_IS, STATE_WITH_DETAILS
 from tests.daemons import virtual
 from tests.scenarios.access.sites import SITES, StoreSite, job
 

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from cronstable_builtin.web.limits.host import limit_host
-from cronstable_builtin.web.limits.job_limit import JobLimit
-from cronstable_builtin.web.server.app import Api
-from cronstable_builtin.web.server.auth import Caller
-from cronstable_builtin.web.settings import ALL_SCOPES, WebSettings
+from cronstable_daemon.builtin.web.limits.host import limit_host
+from cronstable_daemon.builtin.web.limits.job_limit import JobLimit
+from cronstable_daemon.builtin.web.server.app import Api
+from cronstable_daemon.builtin.web.server.auth import Caller
+from cronstable_daemon.builtin.web.settings import ALL_SCOPES, WebSettings
 from tests.daemons import DUE, virtual
 from tests.scenarios.access.sites import CONTROL, SITES, StoreSite, job
 from tests.terminal import type_in

@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 from cronstable.api import HostSnapshot, MuteJobs, Pause, StartRun
-from cronstable_builtin.web.limits import snapshot as limits
+from cronstable_daemon.builtin.web.limits import snapshot as limits
 from tests.daemons import DUE, virtual
 from tests.log_stores import Places, add_plugin
 from tests.scenarios.access.sites import CONTROL, SITES, job

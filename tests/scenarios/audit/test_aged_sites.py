@@ -11,12 +11,12 @@ from multidict import MultiDict
 
 from cronstable.api import Outcome, Pause, RunKey, RunRecord, StartRun
 from cronstable.builtin.memory_state import MemoryStateStore
-from cronstable.engine.state.rules import records
-from cronstable_builtin.remote.history import audit_text
-from cronstable_builtin.web.endpoints.periods import JOBS_PER_READ, PeriodEndpoints
-from cronstable_builtin.web.server.context import ApiContext
-from cronstable_builtin.web.server.responses import ApiError
-from cronstable_builtin.web.server.routes import collect_routes
+from cronstable_daemon.builtin.web.endpoints.periods import JOBS_PER_READ, PeriodEndpoints
+from cronstable_daemon.builtin.web.server.context import ApiContext
+from cronstable_daemon.builtin.web.server.responses import ApiError
+from cronstable_daemon.builtin.web.server.routes import collect_routes
+from cronstable_daemon.cli.remote.history import audit_text
+from cronstable_daemon.engine.state.rules import records
 from tests.audits import ask, to_seconds
 from tests.daemons import DUE, Fleet, virtual
 from tests.scenarios.audit.cluster import deploy, job, running, with_stores

@@ -7,8 +7,8 @@ import anyio
 import pytest
 
 from cronstable.api import Done, Outcome, Pause, RerunOccurrence, Resume, RunKey, RunRecord, StartRun
-from cronstable.engine.state.rules.records import encode_run
-from cronstable_builtin.web.server.responses import ApiError
+from cronstable_daemon.builtin.web.server.responses import ApiError
+from cronstable_daemon.engine.state.rules.records import encode_run
 from tests.audits import ask, count, to_seconds
 from tests.daemons import DUE, Fleet, virtual
 from tests.scenarios.audit.cluster import Cluster, deploy, everywhere, job, running, with_stores

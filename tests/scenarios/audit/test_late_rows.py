@@ -6,8 +6,8 @@ import anyio
 import pytest
 
 from cronstable.api import StartRun
-from cronstable.engine.state.rules.records import decode
-from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_daemon.builtin.web.documents.encoding import format_time
+from cronstable_daemon.engine.state.rules.records import decode
 from tests.audits import ask
 from tests.daemons import DUE, virtual
 from tests.setups import Containers, Etcd, GossipCluster, Guide, Split

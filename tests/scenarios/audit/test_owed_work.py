@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from cronstable.api import Pause, StartRun, template_variables
-from cronstable_builtin.audit.own_history import LongRowReader
+from cronstable_daemon.features.audit.own_history import LongRowReader
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.audit.cluster import deploy, running
 from tests.terminal import shorten, type_in

@@ -16,8 +16,8 @@ from cronstable.api import (
     make_judge,
     template_variables,
 )
-from cronstable_builtin.web.documents.health import describe_health
-from cronstable_builtin.web.documents.jobs import describe_job
+from cronstable_daemon.builtin.web.documents.health import describe_health
+from cronstable_daemon.builtin.web.documents.jobs import describe_job
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.audit.cluster import everywhere, expect, job, list_alerts, running, with_stores
 from tests.terminal import type_in

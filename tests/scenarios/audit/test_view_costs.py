@@ -8,9 +8,9 @@ import anyio
 import pytest
 
 from cronstable.api import Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
-from cronstable.engine.state.rules.records import encode_run
-from cronstable_builtin.audit.histories import ClusterHistories
-from cronstable_builtin.web.endpoints import periods
+from cronstable_daemon.builtin.web.endpoints import periods
+from cronstable_daemon.engine.state.rules.records import encode_run
+from cronstable_daemon.features.audit.histories import ClusterHistories
 from tests.audits import ask
 from tests.daemons import DUE, Fleet, virtual
 from tests.scenarios.audit.cluster import SETUPS, deploy, job, running

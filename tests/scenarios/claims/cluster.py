@@ -4,10 +4,10 @@ from collections import Counter
 
 import anyio
 
-from cronstable.engine.claims.rules import records as claim_records
 from cronstable.model.lease import StoreUnavailable
 from cronstable.testing.clock import until
 from cronstable.testing.memory import Point
+from cronstable_daemon.engine.claims.rules import records as claim_records
 from tests.daemons import DUE, Fleet, Node
 
 SECONDLY, MINUTELY, THRICE = "* * * * * * *", "0 * * * * * *", "0,20,40 * * * * * *"

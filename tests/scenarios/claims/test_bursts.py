@@ -2,9 +2,9 @@
 
 import pytest
 
-from cronstable.engine.claims.rules import session, sweep
 from cronstable.model.events import RunFinished, RunStarted
 from cronstable.model.runs import Outcome
+from cronstable_daemon.engine.claims.rules import session, sweep
 from tests.daemons import DUE, Fleet, virtual
 
 pytestmark = pytest.mark.smoke

@@ -8,17 +8,17 @@ import anyio
 import pytest
 
 from cronstable.api import CancelRun, Pause, Resume, StartRun
-from cronstable.engine.claims.rules import handover_notes, metadata
-from cronstable.engine.claims.rules import records as claim_records
-from cronstable.engine.claims.rules.handover import NOTE_POLL_INTERVAL
-from cronstable.engine.claims.rules.pending import PendingClaims
-from cronstable.engine.claims.rules.types import Ledger
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.events import Decided
 from cronstable.model.lease import Full
 from cronstable.model.runs import Outcome, Trigger
 from cronstable.testing.clock import VirtualClock, until
 from cronstable.testing.memory import MemoryLeaseStore
+from cronstable_daemon.engine.claims.rules import handover_notes, metadata
+from cronstable_daemon.engine.claims.rules import records as claim_records
+from cronstable_daemon.engine.claims.rules.handover import NOTE_POLL_INTERVAL
+from cronstable_daemon.engine.claims.rules.pending import PendingClaims
+from cronstable_daemon.engine.claims.rules.types import Ledger
 from tests.daemons import DUE, make_job, virtual
 from tests.scenarios.claims.cluster import MINUTELY, RETRIED, THRICE, Cluster, job
 

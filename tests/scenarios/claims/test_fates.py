@@ -6,12 +6,12 @@ import anyio
 import pytest
 
 from cronstable.api import CancelRun, Drain, Undrain
-from cronstable.engine.claims.rules import known_jobs
-from cronstable.engine.claims.rules import records as claim_records
 from cronstable.model.lease import Full
 from cronstable.model.runs import Outcome
 from cronstable.testing.clock import VirtualClock, until
 from cronstable.testing.memory import MemoryLeaseStore
+from cronstable_daemon.engine.claims.rules import known_jobs
+from cronstable_daemon.engine.claims.rules import records as claim_records
 from tests.daemons import DUE, make_job, virtual
 from tests.scenarios.claims.cluster import MINUTELY, RETRIED, Cluster, job
 
@@ -55,7 +55,7 @@ async def test_known_since_rule_keeps_the_catch_up_of_unchanged_jobs_in_a_deploy
 
 @virtual
 async def test_known_since_rule_records_the_skip_of_a_job_that_the_log_has_no_space_for(monkeypatch):
-    monkeypatch.setattr("cronstable.engine.claims.rules.session.JOB_SNAPSHOT_LIMIT", 1)
+    monkeypatch.setattr("cronstable_daemon.engine.claims.rules.session.JOB_SNAPSHOT_LIMIT", 1)
     async with Cluster(job(name="listed"), job(TEN), at=DUE - 18.5).running() as f:
         node = await f.start()
         await f.wait_until(5)
@@ -342,7 +342,7 @@ async def test_rollback_rule_repeats_and_loses_nothing_that_the_leader_knows(for
 
 @virtual
 async def test_rollback_rule_loses_nothing_later_in_a_store_that_allows_holes(monkeypatch):
-    monkeypatch.setattr("cronstable.engine.claims.rules.reading.MAX_UNREADABLE_RECORDS", 5)
+    monkeypatch.setattr("cronstable_daemon.engine.claims.rules.reading.MAX_UNREADABLE_RECORDS", 5)
     async with Cluster().running() as f:
         await f.start()
         await f.wait_until(0.5)

@@ -5,10 +5,10 @@ import re
 import anyio
 import pytest
 
-from cronstable.engine.claims.client import Phase
-from cronstable.engine.claims.driver import ClaimsDriver
-from cronstable.engine.claims.writer import ClaimWriter
 from cronstable.model.lease import HeldTerm
+from cronstable_daemon.engine.claims.client import Phase
+from cronstable_daemon.engine.claims.driver import ClaimsDriver
+from cronstable_daemon.engine.claims.writer import ClaimWriter
 from tests.daemons import Fleet, make_job, virtual
 
 JOB = make_job()

@@ -18,11 +18,11 @@ from cronstable.api import (
     StartRun,
     template_variables,
 )
-from cronstable.engine.state.client import StateClient
 from cronstable.leadership import LeaseTiming
 from cronstable.testing.clock import until
 from cronstable.testing.memory import MemoryLease
-from cronstable_builtin.control.actions.records import ROLLBACKS
+from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.features.control.actions.records import ROLLBACKS
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.flows import ALERT, CLUSTER, Site, child, job
 from tests.terminal import type_in

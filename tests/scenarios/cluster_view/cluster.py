@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from cronstable.api import Outcome, RunKey, RunRecord, StartRun
-from cronstable.engine.state.rules.records import encode_run
+from cronstable_daemon.engine.state.rules.records import encode_run
 from tests.daemons import Fleet
 from tests.scenarios.peers import Peer
 

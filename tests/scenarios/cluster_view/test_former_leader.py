@@ -3,8 +3,8 @@
 import anyio
 import pytest
 
-from cronstable_builtin.web.documents.cluster_runs import describe_members
-from cronstable_builtin.web.documents.handover import describe_handover
+from cronstable_daemon.builtin.web.documents.cluster_runs import describe_members
+from cronstable_daemon.builtin.web.documents.handover import describe_handover
 from tests.daemons import Fleet, virtual
 
 JOB = {"name": "job", "command": "true", "schedule": "@yearly"}

@@ -10,9 +10,9 @@ import pytest
 from cronstable.api import Cancelled, CancelRun, Done, NoSuchJob, Outcome, Refused
 from cronstable.model.output import WITHHELD
 from cronstable.testing.clock import run_virtual, until
-from cronstable_builtin.cluster_view.requests import store_requests
-from cronstable_builtin.cluster_view.runs import store_feed
-from cronstable_builtin.control.cancel_commands import NOT_CONNECTED
+from cronstable_daemon.features.cluster_view.requests import store_requests
+from cronstable_daemon.features.cluster_view.runs import store_feed
+from cronstable_daemon.features.control.cancel_commands import NOT_CONNECTED
 from tests.daemons import DUE, Fleet, Node, make_job, virtual
 from tests.masks import delete_after_load
 from tests.scenarios.cluster_view.cluster import SOURCES, Cluster, Member

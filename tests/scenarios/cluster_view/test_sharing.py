@@ -7,9 +7,9 @@ import pytest
 
 from cronstable.api import Line, OutputPage
 from cronstable.testing.clock import run_virtual
-from cronstable_builtin.cluster_view.rules import messages
-from cronstable_builtin.cluster_view.runs.self_description import find_web_address
-from cronstable_builtin.cluster_view.runs.store_feed import KEPT, STREAM
+from cronstable_daemon.features.cluster_view.rules import messages
+from cronstable_daemon.features.cluster_view.runs.self_description import find_web_address
+from cronstable_daemon.features.cluster_view.runs.store_feed import KEPT, STREAM
 from tests.daemons import DUE
 from tests.scenarios.cluster_view.cluster import SOURCES, Cluster
 

@@ -7,8 +7,8 @@ import anyio
 import pytest
 
 from cronstable.testing.clock import VirtualClock
-from cronstable_builtin.cluster_view.runs.store_feed import KEPT, STREAM
-from cronstable_builtin.web.documents.admission import find_waiting
+from cronstable_daemon.builtin.web.documents.admission import find_waiting
+from cronstable_daemon.features.cluster_view.runs.store_feed import KEPT, STREAM
 from tests.daemons import DUE, virtual
 from tests.scenarios.cluster_view.cluster import SOURCES, Cluster
 

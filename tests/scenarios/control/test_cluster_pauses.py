@@ -6,8 +6,8 @@ import anyio
 import pytest
 
 from cronstable.api import Done, NoSuchJob, Pause, PauseJobs, Refused, Resume, ResumeJobs
-from cronstable.engine.gate.pauses import CHANGES_KEPT
 from cronstable.testing.clock import VirtualClock, until
+from cronstable_daemon.engine.gate.pauses import CHANGES_KEPT
 from tests.daemons import DUE, Fleet, Node, make_job, virtual
 from tests.scenarios.peers import Peer
 

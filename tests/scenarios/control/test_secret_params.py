@@ -6,9 +6,9 @@ import anyio
 import pytest
 
 from cronstable.api import Done, StartRun, template_variables
-from cronstable.daemon import assembly
-from cronstable.engine.journal.observer import RunObserver
 from cronstable.model.fingerprint import hash_job
+from cronstable_daemon import assembly
+from cronstable_daemon.engine.journal.observer import RunObserver
 from tests.daemons import DUE, Fleet, Node, virtual
 
 GIVEN = (("OTP", "given-4711"),)

@@ -5,9 +5,9 @@ import os
 import anyio
 import pytest
 
-from cronstable.cli.crontab_import.machine import Machine
-from cronstable.cli.crontab_import.marks import MARK, hash_line
-from cronstable_builtin.cron_lines import ends, feature
+from cronstable_daemon.features.cron_lines import ends, feature
+from cronstable_daemon.system_cron.machine import Machine
+from cronstable_daemon.system_cron.marks import MARK, hash_line
 from tests.daemons import DUE, virtual
 from tests.setups import OneMachine
 

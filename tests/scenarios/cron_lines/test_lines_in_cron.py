@@ -1,6 +1,6 @@
 """A line of an imported job that is active in cron shows in ``status``, and is told once.
 
-``Cron`` stands in for the comparison with the crontabs. ``unit/builtin/test_cron_lines.py`` uses real files.
+``Cron`` stands in for the comparison with the crontabs. ``unit/features/test_cron_lines.py`` uses real files.
 """
 
 from functools import partial
@@ -9,9 +9,9 @@ import anyio
 import pytest
 
 from cronstable.api import template_variables
-from cronstable.cli.crontab_import.duplicates import Duplicate
 from cronstable.config import load
-from cronstable_builtin.cron_lines import watch
+from cronstable_daemon.features.cron_lines import watch
+from cronstable_daemon.system_cron.duplicates import Duplicate
 from tests.daemons import _CURRENT_NODE, REPORT, pass_hours, virtual
 from tests.setups import Etcd, GossipCluster, Guide, OneMachine
 from tests.terminal import type_in

@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable.api import Action, Actor, CancelRun, Done, Drain, Pause, PauseJobs, Resume, Shutdown, StartRun, Undrain
-from cronstable_builtin.control.actions.wording import list_log_fields
+from cronstable_daemon.features.control.actions.wording import list_log_fields
 from tests.daemons import DUE, Fleet, virtual
 
 JOB = {"name": "job", "command": "true", "schedule": "0 0 1 1 *"}

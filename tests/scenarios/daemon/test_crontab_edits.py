@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from cronstable.api import Outcome, Pause, PauseJobs, Resume
-from cronstable_builtin.web.documents.jobs import describe_job_parts
+from cronstable_daemon.builtin.web.documents.jobs import describe_job_parts
 from tests.daemons import DUE, Fleet, virtual
 from tests.scenarios.crontabs import COPY, OTHER, PURGE, Crontabs, GossipCrontabs
 

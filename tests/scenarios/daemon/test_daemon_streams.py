@@ -7,9 +7,9 @@ import pytest
 
 from cronstable.api import template_variables
 from cronstable.process.standard_stream import CLOSED, STALL_TIMEOUT, STALLED
-from cronstable_builtin.remote.status_summary import format_summary
-from cronstable_builtin.web.documents.cluster_runs import summarize_cluster
-from cronstable_builtin.web.documents.health import list_problems
+from cronstable_daemon.builtin.web.documents.cluster_runs import summarize_cluster
+from cronstable_daemon.builtin.web.documents.health import list_problems
+from cronstable_daemon.cli.remote.status_summary import format_summary
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 
 STUCK, RECOVERED = "Cron job 'export' is stuck", "Cron job 'export' has recovered"

@@ -6,8 +6,8 @@ import textwrap
 import pytest
 from msgspec import structs
 
-from cronstable.daemon.plugin_observers import START_TIMEOUT, STOP_TIMEOUT
 from cronstable.plugin.manager import load_plugins
+from cronstable_daemon.lifecycle.plugin_observers import START_TIMEOUT, STOP_TIMEOUT
 from tests.daemons import DUE, Fleet, get_plugins, virtual
 
 INSTALLED = get_plugins()

@@ -17,10 +17,10 @@ from cronstable.plugin.contract.system import HttpResponse
 from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.check_ins.observer import MAX_BODY_BYTES, CheckInSender, build_url, make_run_uuid
-from cronstable_builtin.check_ins.settings import parse_monitor
-from cronstable_builtin.resources.observer import SamplingSettings, Usage, parse_sampling
-from cronstable_builtin.statsd.observer import Statsd, encode_end, encode_start, parse_target
+from cronstable_daemon.builtin.check_ins.observer import MAX_BODY_BYTES, CheckInSender, build_url, make_run_uuid
+from cronstable_daemon.builtin.check_ins.settings import parse_monitor
+from cronstable_daemon.builtin.resources.observer import SamplingSettings, Usage, parse_sampling
+from cronstable_daemon.builtin.statsd.observer import Statsd, encode_end, encode_start, parse_target
 from tests.daemons import Fleet, Node, virtual
 
 KEY = RunKey("0123456789abcdef", "a", 60)
@@ -295,7 +295,7 @@ def sampled(usages: list[Usage | Exception | None], raw: Json, lasts: float) -> 
             assert node.logged("observer") == []
             return node.get_rows("a")[0], now, len(asked)
 
-    with patch("cronstable_builtin.resources.observer.sample_tree", sample):
+    with patch("cronstable_daemon.builtin.resources.observer.sample_tree", sample):
         return run_virtual(scenario)
 
 

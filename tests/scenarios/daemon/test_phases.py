@@ -1,4 +1,4 @@
-"""The calls in ``daemon/assembly.py`` whose absence would only make a daemon late, or wrong with a slow store."""
+"""The calls in ``assembly.py`` whose absence would only make a daemon late, or wrong with a slow store."""
 
 import math
 from dataclasses import replace
@@ -8,11 +8,11 @@ import pytest
 from msgspec import structs
 
 from cronstable.api import LeaderChanged, Pause, StartRun
-from cronstable.daemon import assembly
-from cronstable.daemon.components.build import build_components
-from cronstable.daemon.phases import Phases
-from cronstable.engine.state.rules.counters import decode_counters
 from cronstable.testing.clock import until
+from cronstable_daemon import assembly
+from cronstable_daemon.engine.state.rules.counters import decode_counters
+from cronstable_daemon.lifecycle.components.build import build_components
+from cronstable_daemon.lifecycle.phases import Phases
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 
 pytestmark = pytest.mark.smoke

@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from cronstable.config import load, zones
-from cronstable.daemon import reload
+from cronstable_daemon.lifecycle import reload
 from tests.daemons import DUE, Fleet, virtual
 
 HOUR, DAY = 3600, 86_400

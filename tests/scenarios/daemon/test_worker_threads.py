@@ -13,7 +13,7 @@ from tests.terminal import _request, type_in
 
 STREAMS = ("/events", "/jobs/{name}/logs", "/jobs/{name}/logs/text")
 LIVE = re.compile(
-    r"cronstable\.(daemon|engine|election)|cronstable_builtin\.(cluster_view|leaseless|monitors|audit|repairs|control)"
+    r"cronstable\.(daemon|engine|election)|cronstable_daemon\.(cluster_view|leaseless|monitors|audit|repairs|control)"
 )
 
 

@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from cronstable.api import LeaderChanged, Outcome, QuorumChanged
-from cronstable.engine.gate.gate import Gate
+from cronstable_daemon.engine.gate.gate import Gate
 from tests.daemons import DUE, virtual
 from tests.gossip import Gossip, GossipNode, every, once
 

@@ -4,8 +4,8 @@ import json
 
 from cronstable.api import CancelRun, Refused
 from cronstable.testing.clock import until
-from cronstable_builtin.web.documents.health import list_problems
-from cronstable_builtin.web.documents.peer_conditions import describe_peers
+from cronstable_daemon.builtin.web.documents.health import list_problems
+from cronstable_daemon.builtin.web.documents.peer_conditions import describe_peers
 from tests.daemons import virtual
 from tests.gossip import Gossip, GossipNode, every
 

@@ -10,11 +10,11 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from cronstable.api import StartRun
-from cronstable_builtin.web.endpoints.log_pages import LogPageEndpoints
-from cronstable_builtin.web.endpoints.log_streams import LogStreamEndpoints
-from cronstable_builtin.web.server.context import ApiContext
-from cronstable_builtin.web.server.routes import collect_routes
-from cronstable_builtin.web.server.streams import StreamSender
+from cronstable_daemon.builtin.web.endpoints.log_pages import LogPageEndpoints
+from cronstable_daemon.builtin.web.endpoints.log_streams import LogStreamEndpoints
+from cronstable_daemon.builtin.web.server.context import ApiContext
+from cronstable_daemon.builtin.web.server.routes import collect_routes
+from cronstable_daemon.builtin.web.server.streams import StreamSender
 from tests.daemons import Fleet, StateStore
 from tests.log_stores import Places, add_plugin
 from tests.scenarios.peers import Peer

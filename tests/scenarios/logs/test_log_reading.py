@@ -5,7 +5,7 @@ import math
 import anyio
 import pytest
 
-from cronstable_builtin.web.server.responses import ApiError
+from cronstable_daemon.builtin.web.server.responses import ApiError
 from tests.daemons import virtual
 from tests.scenarios.logs.cluster import LONG, SOURCES, Cluster
 from tests.terminal import type_in

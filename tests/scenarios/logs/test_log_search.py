@@ -7,8 +7,8 @@ import anyio
 import pytest
 
 from cronstable.api import Line, StoredLog
-from cronstable.cli.terminal import sanitize_output
-from cronstable_builtin.cluster_view.output import catalog
+from cronstable_daemon.cli.terminal import sanitize_output
+from cronstable_daemon.features.cluster_view.output import catalog
 from tests.daemons import DUE, virtual
 from tests.scenarios.logs.cluster import LONG, SOURCES, Cluster
 

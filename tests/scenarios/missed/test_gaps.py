@@ -8,13 +8,13 @@ import anyio
 import pytest
 
 from cronstable.api import Outcome, Pause, RunKey, RunRecord
-from cronstable.engine.missed.rules.missed import Checkpoint
-from cronstable.engine.occurrences.ranges import TimeRange
-from cronstable.engine.state import write_queue
-from cronstable.engine.state.rules.records import encode_run
 from cronstable.model.decision import Reason
 from cronstable.testing.clock import VirtualClock, until
 from cronstable.testing.memory import MemoryLease
+from cronstable_daemon.engine.missed.rules.missed import Checkpoint
+from cronstable_daemon.engine.occurrences.ranges import TimeRange
+from cronstable_daemon.engine.state import write_queue
+from cronstable_daemon.engine.state.rules.records import encode_run
 from tests.daemons import DUE, Fleet, make_job, virtual
 from tests.scenarios.missed.world import ELECTED, TEN_MINUTES, World, job
 
@@ -218,7 +218,7 @@ async def test_the_unfinished_catch_up_of_an_older_version_is_continued(keys):
 @virtual
 async def test_many_jobs_neither_overflow_the_write_queue_nor_flood_the_log(monkeypatch):
     monkeypatch.setattr(write_queue.WriteQueue.__init__, "__defaults__", (60,))
-    monkeypatch.setattr("cronstable.engine.missed.missed.MAX_QUEUED_WRITES", 20)
+    monkeypatch.setattr("cronstable_daemon.engine.missed.missed.MAX_QUEUED_WRITES", 20)
     async with World(*(make_job(f"job-{n}", "0 * * * *") for n in range(200))).running() as world:
         await world.live(10, 5)
         world.slow = {"append": 0.05}
@@ -355,7 +355,7 @@ async def test_the_logged_backlog_of_a_disabled_job_is_skipped():
 
 @virtual
 async def test_a_full_backlog_keeps_the_gap_open_until_there_is_capacity(monkeypatch):
-    monkeypatch.setattr("cronstable.engine.claims.rules.gaps.BACKLOG_BYTES", 150)
+    monkeypatch.setattr("cronstable_daemon.engine.claims.rules.gaps.BACKLOG_BYTES", 150)
     jobs = [job(TEN_MINUTES, name=f"job-{n}", onMissed="run-all") for n in range(8)]
     async with World(*jobs, state=None, **LOGGED).after_first_life() as world:
         node = await world.live(1400, 90)
@@ -441,7 +441,7 @@ async def test_a_leader_that_was_lost_after_an_orderly_stop_voids_the_proof():
 @virtual
 async def test_a_job_that_the_log_does_not_remember_needs_the_state_store(state, caught_up, gaps, monkeypatch):
     for module in ("known_jobs", "session"):
-        monkeypatch.setattr(f"cronstable.engine.claims.rules.{module}.JOB_SNAPSHOT_LIMIT", 1)
+        monkeypatch.setattr(f"cronstable_daemon.engine.claims.rules.{module}.JOB_SNAPSHOT_LIMIT", 1)
     jobs = [job("5 * * * *", name="soon"), job("10,20 * * * *", onMissed="run-once")]
     async with World(*jobs, state=state, **LOGGED).after_first_life() as world:
         world.jobs = [*jobs, job("0 0 1 1 *", name="new")]
@@ -461,16 +461,16 @@ async def test_a_job_that_the_log_does_not_remember_needs_the_state_store(state,
 @virtual
 async def test_a_job_that_the_log_lacks_keeps_its_gap(limit, is_new, state, caught_up, gaps, is_cut_short, monkeypatch):
     for module in ("known_jobs", "session"):
-        monkeypatch.setattr(f"cronstable.engine.claims.rules.{module}.JOB_SNAPSHOT_LIMIT", limit)
+        monkeypatch.setattr(f"cronstable_daemon.engine.claims.rules.{module}.JOB_SNAPSHOT_LIMIT", limit)
     soon, lacking = job("5 * * * *", name="soon"), job("10,20,24 * * * *", onMissed="run-once")
     async with World(soon, *[lacking] * (not is_new), state=state, **LOGGED).after_first_life() as world:
         world.jobs = [soon, lacking, job("0 0 1 1 *", name="new")]
         with monkeypatch.context() as patch:
-            patch.setattr("cronstable.engine.claims.writer.ClaimWriter.run_round", lambda _: anyio.sleep(1))
+            patch.setattr("cronstable_daemon.engine.claims.writer.ClaimWriter.run_round", lambda _: anyio.sleep(1))
             await world.live(100, 5)
         if is_cut_short:
             with monkeypatch.context() as patch:
-                patch.setattr("cronstable.engine.claims.open_gaps.OpenGaps.ready", ())
+                patch.setattr("cronstable_daemon.engine.claims.open_gaps.OpenGaps.ready", ())
                 async with world.life(1330, 31) as node:
                     await anyio.sleep(30)
                     await node.stop()

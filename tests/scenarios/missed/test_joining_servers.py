@@ -8,8 +8,8 @@ import pytest
 
 from cronstable.api import StoreInfo, StoreUnavailable, Topology
 from cronstable.builtin.memory_state import Contents, MemoryStateStore
-from cronstable.cli.state.commands import join_store
-from cronstable.cli.state.joining_server import find_joining_server
+from cronstable_daemon.cli.state.commands import join_store
+from cronstable_daemon.cli.state.joining_server import find_joining_server
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 from tests.terminal import type_in
 
@@ -137,7 +137,7 @@ async def test_the_join_changes_nothing(way, capsys):
 @pytest.mark.parametrize("max_records", [100, 0], ids=["few jobs", "many jobs"])
 @virtual
 async def test_a_pause_of_all_jobs_stays_on_its_server_until_a_resume(paused, max_records, monkeypatch):
-    monkeypatch.setattr("cronstable.engine.gate.pauses.MAX_JOB_RECORDS", max_records)
+    monkeypatch.setattr("cronstable_daemon.engine.gate.pauses.MAX_JOB_RECORDS", max_records)
     async with Site("ab").running() as site:
         site.merged.update("ab")
         await site.run_alone()

@@ -7,9 +7,9 @@ import pytest
 import yaml
 
 from cronstable.api import Pause, Resume, StartRun
-from cronstable.engine.missed.rules.missed import Checkpoint
 from cronstable.model.decision import Reason
 from cronstable.testing.clock import VirtualClock, until
+from cronstable_daemon.engine.missed.rules.missed import Checkpoint
 from tests.case_files import CASES
 from tests.daemons import DUE, virtual
 from tests.scenarios.missed.world import ELECTED, TEN_MINUTES, World, job

@@ -4,9 +4,9 @@ from contextlib import asynccontextmanager
 
 import anyio
 
-from cronstable.engine.missed.rules.missed import Checkpoint
 from cronstable.model.runs import Trigger
 from cronstable.testing.memory import Point
+from cronstable_daemon.engine.missed.rules.missed import Checkpoint
 from tests.daemons import DUE, Fleet, Node
 
 TEN_MINUTES = "*/10 * * * *"

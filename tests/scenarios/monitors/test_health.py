@@ -6,8 +6,8 @@ import anyio
 import pytest
 
 from cronstable.api import CancelRun, Drain, QuorumLoss, Report, RerunOccurrence, StartRun, template_variables
-from cronstable_builtin.remote.status_summary import _format_nodes
-from cronstable_builtin.web.documents.health import count_nodes, list_problems, summarize_health
+from cronstable_daemon.builtin.web.documents.health import count_nodes, list_problems, summarize_health
+from cronstable_daemon.cli.remote.status_summary import _format_nodes
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.flows import ALERT, CLUSTER, Site, child, job
 

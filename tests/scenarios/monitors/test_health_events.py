@@ -6,7 +6,7 @@ import pytest
 from cronstable.api import ClusterView, Pause, StoreUnavailable, template_variables
 from cronstable.builtin.notify import EVENTS
 from cronstable.leadership import LeaseTiming
-from cronstable_builtin.web.documents.health import count_nodes
+from cronstable_daemon.builtin.web.documents.health import count_nodes
 from tests.daemons import REPORT, Fleet, virtual
 from tests.scenarios.peers import Peer
 

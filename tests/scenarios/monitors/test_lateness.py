@@ -7,7 +7,7 @@ import yaml
 
 from cronstable.api import Pause
 from cronstable.model.runs import Outcome
-from cronstable_builtin.monitors.rules.lateness import Breach
+from cronstable_daemon.features.monitors.rules.lateness import Breach
 from tests.case_files import CASES
 from tests.daemons import DUE, REPORT, Fleet, virtual
 

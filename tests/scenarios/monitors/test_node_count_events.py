@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable.api import Drain
-from cronstable_builtin.web.documents.health import count_nodes
+from cronstable_daemon.builtin.web.documents.health import count_nodes
 from tests.daemons import REPORT, make_job, virtual
 from tests.scenarios.monitors.sites import NotifyingSite
 

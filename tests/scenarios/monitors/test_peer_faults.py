@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cronstable.api import StartRun
 from cronstable.plugin.errors import FactoryError
-from cronstable_builtin.web.documents.conditions import describe_conditions
+from cronstable_daemon.builtin.web.documents.conditions import describe_conditions
 from tests.daemons import REPORT, virtual
 from tests.scenarios.monitors.sites import SETUPS, NotifyingSite
 from tests.scenarios.peers import Peer

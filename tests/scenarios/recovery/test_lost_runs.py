@@ -8,7 +8,7 @@ import pytest
 from msgspec import structs
 
 from cronstable.api import Outcome, RunEnd, RunnerBackend, RunnerUnavailable
-from cronstable.engine.runs import lost_runs
+from cronstable_daemon.engine.runs import lost_runs
 from tests.daemons import DUE, REPORT, virtual
 
 LOST = RunEnd(1, "no worker has it", lost=True)

@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 from cronstable.api import Outcome, StartRun
-from cronstable_builtin.remote import overlap
+from cronstable_daemon.cli.remote import overlap
 from tests.daemons import Node, virtual
 from tests.gossip import Gossip
 from tests.scenarios.runners import Engine, list_reports, make_job
@@ -126,7 +126,7 @@ async def test_a_manual_start_warns_of_a_run_whose_gossip_peer_was_lost():
             await fleet.wait_until(second)
             with (
                 # The command's module comes first. If it were imported under the next patch, it would keep that.
-                patch("cronstable_builtin.remote.run.can_ask", lambda: True),
+                patch("cronstable_daemon.cli.remote.run.can_ask", lambda: True),
                 patch.object(overlap, "can_ask", lambda: True),
                 patch("click.confirm", partial(_decline, said)),
             ):

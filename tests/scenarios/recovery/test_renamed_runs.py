@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 from cronstable.api import CancelRun, Done, Outcome, StartRun
-from cronstable_builtin.web.documents.removed_jobs import add_removed
+from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
 from tests.audits import ask
 from tests.daemons import DUE, REPORT, Fleet, virtual
 from tests.gossip import Gossip

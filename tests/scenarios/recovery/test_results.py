@@ -6,9 +6,9 @@ import anyio
 import pytest
 
 from cronstable.api import NotDelivered, StartRun, StoreUnavailable
-from cronstable.engine.claims import outbox_store
-from cronstable.engine.claims.rules.records import decode as decode_record
 from cronstable.testing.clock import until
+from cronstable_daemon.engine.claims import outbox_store
+from cronstable_daemon.engine.claims.rules.records import decode as decode_record
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 from tests.terminal import type_in
 

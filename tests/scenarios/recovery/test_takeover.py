@@ -9,8 +9,8 @@ import anyio
 import pytest
 
 from cronstable.api import Actor, CancelRun, RunEnd, StartRun
-from cronstable.engine.occurrences.ids import make_occurrence_id
 from cronstable.testing.clock import run_virtual, until
+from cronstable_daemon.engine.occurrences.ids import make_occurrence_id
 from tests.daemons import DUE
 from tests.scenarios.runners import REPORT, RETRY, THREE_FAILURES, Runner, list_reports, make_job
 

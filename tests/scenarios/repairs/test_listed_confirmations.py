@@ -9,8 +9,8 @@ import click
 import pytest
 
 from cronstable.model import confirmations
-from cronstable_builtin.remote.repair import confirm_list, dismiss
-from cronstable_builtin.web.endpoints import periods
+from cronstable_daemon.builtin.web.endpoints import periods
+from cronstable_daemon.cli.remote.repair import confirm_list, dismiss
 from tests.daemons import DUE, virtual
 from tests.scenarios.access.sites import CONTROL, StoreSite
 from tests.scenarios.audit.cluster import expect, job, running

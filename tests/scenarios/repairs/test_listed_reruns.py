@@ -8,8 +8,8 @@ import anyio
 import pytest
 
 from cronstable.api import Reason
-from cronstable.engine.recorder import RunRecorder
-from cronstable_builtin.web.endpoints import periods
+from cronstable_daemon.builtin.web.endpoints import periods
+from cronstable_daemon.engine.recorder import RunRecorder
 from tests.daemons import DUE, virtual
 from tests.scenarios.audit.cluster import deploy, expect, job, running, with_stores
 from tests.terminal import type_in
@@ -146,7 +146,7 @@ async def test_a_rare_child_is_listed_if_an_overlap_has_dropped_its_parent():
 
 @virtual
 async def test_a_blocked_job_outlasts_the_history_of_its_parent(monkeypatch):
-    monkeypatch.setattr("cronstable.engine.state.history.MAX_SEARCHED_ROWS", 10)
+    monkeypatch.setattr("cronstable_daemon.engine.state.history.MAX_SEARCHED_ROWS", 10)
     jobs = [job("sync", "*/2 0-1 8 * * * *"), job("backup", ONCE) | {"after": "sync"}]
     async with running("alone", *jobs, failures={("sync", 0)}, kept=10) as (fleet, node):
         await fleet.wait_until(130)

@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from cronstable.model.account.row_index import RowIndex
-from cronstable_builtin.audit import histories, undone
+from cronstable_daemon.features.audit import histories, undone
 from tests.daemons import virtual
 from tests.scenarios.audit.cluster import deploy, job, running, with_stores
 from tests.terminal import type_in

@@ -4,7 +4,7 @@ from unittest.mock import patch
 
 import pytest
 
-from cronstable_builtin.remote import run
+from cronstable_daemon.cli.remote import run
 from tests.daemons import DUE, virtual
 from tests.setups import OneMachine
 from tests.terminal import type_in

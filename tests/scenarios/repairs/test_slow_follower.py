@@ -4,7 +4,7 @@ import anyio
 
 from cronstable.api import Done, RerunOccurrence
 from cronstable.leadership import LeaseTiming
-from cronstable_builtin.repairs.rerun_commands import RerunCommands
+from cronstable_daemon.features.repairs.rerun_commands import RerunCommands
 from tests.daemons import DUE, virtual
 from tests.scenarios.flows import CLUSTER, Site, job
 

@@ -7,8 +7,8 @@ import anyio
 import pytest
 
 from cronstable.api import Reason, template_variables
-from cronstable.engine.recorder import RunRecorder
 from cronstable.model.decision import ROLLED_BACK
+from cronstable_daemon.engine.recorder import RunRecorder
 from tests.daemons import REPORT, virtual
 from tests.scenarios.audit.cluster import job, running
 from tests.terminal import shorten, type_in

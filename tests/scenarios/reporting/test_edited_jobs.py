@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from cronstable.api import template_variables
-from cronstable.engine.state.rules.records import decode, encode
+from cronstable_daemon.engine.state.rules.records import decode, encode
 from tests.daemons import REPORT, Fleet, virtual
 from tests.scenarios.crontabs import COPY, PURGE, Crontabs
 from tests.scenarios.paging_site import PAGER, edit_all, list_subjects, run_with_pager

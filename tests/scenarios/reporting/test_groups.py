@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.api import NotDelivered, template_variables
-from cronstable_builtin.mailto import OwnerMail
+from cronstable_daemon.builtin.mailto import OwnerMail
 from tests.daemons import DUE, Fleet, virtual
 from tests.setups import Containers, Etcd, GossipCluster, Guide, OneMachine, Split
 from tests.terminal import type_in

@@ -6,14 +6,14 @@ from types import SimpleNamespace
 import pytest
 
 from cronstable.api import Outcome, Pause, RunKey, RunRecord, template_variables
-from cronstable.engine.journal.recent_runs import RecentRuns
-from cronstable.engine.reporting.metrics import MetricsCollector
-from cronstable.engine.reporting.rules.alerts import Incident, MissedRow, add_missed
-from cronstable.engine.state.rules.records import decode, encode
 from cronstable.model.job import JobOptions
 from cronstable.model.job_names import JobNames
 from cronstable.model.policies import AlertPolicy
 from cronstable.testing.clock import VirtualClock
+from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.reporting.metrics import MetricsCollector
+from cronstable_daemon.engine.reporting.rules.alerts import Incident, MissedRow, add_missed
+from cronstable_daemon.engine.state.rules.records import decode, encode
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
 YEAR = 365 * 86_400

@@ -5,11 +5,11 @@ import pytest
 
 from cronstable.api import NotDelivered, QuorumLoss, StoreUnavailable, template_variables
 from cronstable.election.quorum_loss import explain_quorum_loss
-from cronstable.engine.reporting.rules.undelivered import LIMIT, SHOWN_FOR, FailedDeliveryLog, ReportRoute
 from cronstable.model.cluster_view import ClusterView, PeerStatus, PeerView
 from cronstable.model.runs import explain_failure
-from cronstable_builtin.web.documents.conditions import describe_conditions
-from cronstable_builtin.web.documents.runs import describe_run
+from cronstable_daemon.builtin.web.documents.conditions import describe_conditions
+from cronstable_daemon.builtin.web.documents.runs import describe_run
+from cronstable_daemon.engine.reporting.rules.undelivered import LIMIT, SHOWN_FOR, FailedDeliveryLog, ReportRoute
 from tests.daemons import Fleet, Node, virtual
 
 SHELL = {"report": {"shell": {"command": "tell"}}}

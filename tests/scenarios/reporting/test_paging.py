@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.api import DismissOccurrences, NotDelivered, RerunOccurrence
-from cronstable_builtin import mail
+from cronstable_daemon.builtin import mail
 from tests.daemons import DUE, Fleet, Node, virtual
 from tests.gossip import NAMES, Gossip, GossipNode
 

@@ -3,8 +3,8 @@
 import anyio
 import pytest
 
-from cronstable.engine.claims.rules import metadata
 from cronstable.testing.clock import until
+from cronstable_daemon.engine.claims.rules import metadata
 from tests.daemons import virtual
 from tests.scenarios.retry.world import FENCED, World, reported_job
 

@@ -3,9 +3,9 @@
 import pytest
 
 from cronstable.api import StartRun, template_variables
-from cronstable.engine.retry.rules.decisions import plan_retry
-from cronstable.engine.retry.rules.edits import read_policy
 from cronstable.model.policies import read_retry_policy
+from cronstable_daemon.engine.retry.rules.decisions import plan_retry
+from cronstable_daemon.engine.retry.rules.edits import read_policy
 from tests.daemons import REPORT, virtual
 from tests.scenarios.retry.world import ALONE, ELECTED, FENCED, World, reported_job
 from tests.terminal import type_in

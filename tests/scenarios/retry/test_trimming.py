@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable.api import Outcome
-from cronstable.engine.retry.rules.records import decode, list_open
+from cronstable_daemon.engine.retry.rules.records import decode, list_open
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
 RELEASED_TAIL = 64

@@ -3,11 +3,11 @@
 import anyio
 import pytest
 
-from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.events import RunFinished
 from cronstable.model.policies import RetryPolicy
 from cronstable.model.runs import Outcome
 from cronstable.testing.clock import run_virtual
+from cronstable_daemon.engine.state.run_lists import RunLists
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
 pytestmark = pytest.mark.smoke

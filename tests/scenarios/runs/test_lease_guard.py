@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from cronstable.api import StartRun
-from cronstable.engine.runs.rules.lease_loss import KILL_MARGIN
+from cronstable_daemon.engine.runs.rules.lease_loss import KILL_MARGIN
 from tests.daemons import DUE, Fleet, Node, ScriptedElection, virtual
 
 pytestmark = pytest.mark.smoke

@@ -4,12 +4,12 @@ from random import Random
 
 import pytest
 
-from cronstable.daemon import assembly
-from cronstable.engine.reporting.outbox import Outbox
-from cronstable.engine.reporting.result_reporter import ResultReporter
-from cronstable.engine.retry.manager import RetryManager
-from cronstable.engine.state.history import RunHistory
 from cronstable.testing.clock import run_virtual
+from cronstable_daemon import assembly
+from cronstable_daemon.engine.reporting.outbox import Outbox
+from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
+from cronstable_daemon.engine.retry.manager import RetryManager
+from cronstable_daemon.engine.state.history import RunHistory
 from tests.daemons import DUE, REPORT, Fleet, virtual
 from tests.seeded.draw import Mix, draw_plan
 from tests.seeded.run import run_plan

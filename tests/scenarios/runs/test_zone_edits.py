@@ -5,7 +5,7 @@ import json
 import anyio
 import pytest
 
-from cronstable.engine.state.rules import records
+from cronstable_daemon.engine.state.rules import records
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.crontabs import Crontabs
 from tests.scenarios.flows import HOURLY, Flow, child, job

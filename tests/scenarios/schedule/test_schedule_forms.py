@@ -5,8 +5,8 @@ from datetime import UTC, datetime
 import pytest
 
 from cronstable.api import StartRun
-from cronstable.daemon import reload
 from cronstable.testing.clock import run_virtual
+from cronstable_daemon.lifecycle import reload
 from tests.calendars import add_ranges
 from tests.daemons import DUE, REPORT, Fleet
 

@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from cronstable.api import Outcome, StoreUnavailable, Topology, template_variables
-from cronstable.engine.state import reserve
+from cronstable_daemon.engine.state import reserve
 from tests.daemons import DUE, REPORT, Fleet, Node, StateStore, virtual
 
 DAY = 86_400

@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from cronstable.api import StartRun, StoreUnavailable
-from cronstable.engine.state.rules.retention import Manifest
+from cronstable_daemon.engine.state.rules.retention import Manifest
 from tests.daemons import REPORT, Fleet, Node, pass_hours, virtual
 
 JOB = {"name": "job", "command": "true", "schedule": "@yearly", "clusterPolicy": "EveryNode", "onMissed": "run-once"}

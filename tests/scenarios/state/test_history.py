@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.api import Pause, RecordsUnreadable, Resume, StartRun
-from cronstable.engine.state.output_archive import MAX_ARCHIVED_BYTES, keep_tail
-from cronstable.engine.state.rules.records import decode, decode_run, encode, encode_run, make_stream_name
 from cronstable.model.redaction import MASK, Mask, find_secret_sources, is_secret_variable, looks_secret
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger, merge_rows
 from cronstable.testing.clock import run_virtual, until
+from cronstable_daemon.engine.state.output_archive import MAX_ARCHIVED_BYTES, keep_tail
+from cronstable_daemon.engine.state.rules.records import decode, decode_run, encode, encode_run, make_stream_name
 from tests.daemons import DUE, Fleet, Node, make_job
 from tests.masks import delete_after_load
 

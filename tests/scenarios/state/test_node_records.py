@@ -8,16 +8,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.api import ClusterPolicy, StartRun
-from cronstable.engine.state.rules.counters import (
+from cronstable.model.metrics import Histogram, JobMetrics
+from cronstable.testing.clock import run_virtual
+from cronstable_daemon.engine.state.rules.counters import (
     SHARD_COUNT,
     decode_counters,
     encode_counters,
     find_shard,
     group_by_shard,
 )
-from cronstable.engine.state.rules.records import decode, encode
-from cronstable.model.metrics import Histogram, JobMetrics
-from cronstable.testing.clock import run_virtual
+from cronstable_daemon.engine.state.rules.records import decode, encode
 from tests.daemons import Fleet, make_job, pass_hours
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from cronstable.api import Outcome
 from cronstable.builtin.memory_state import MemoryStateStore
-from cronstable.engine.retry.record_log import RetryLog
+from cronstable_daemon.engine.retry.record_log import RetryLog
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
 ROWS = pytest.mark.parametrize(

@@ -10,9 +10,9 @@ from itertools import product
 import anyio
 
 from cronstable.api import CancelRun, Done, Pause, RerunOccurrence, Resume, StartRun, Verdict
-from cronstable.engine.missed.rules.missed import compute_catch_up_delay
 from cronstable.model.decision import is_missed
 from cronstable.model.events import Decided
+from cronstable_daemon.engine.missed.rules.missed import compute_catch_up_delay
 from tests.daemons import DUE, REPORT, Fleet
 from tests.gossip import Gossip
 from tests.setups import WITH_SERVERS

@@ -10,10 +10,10 @@ import yaml
 
 from cronstable.api import StoreUnavailable, template_variables
 from cronstable.builtin.memory_state import MemoryStateStore
-from cronstable.cli.state.copy import CopyResult, copy_all
-from cronstable.cli.state.copy_mark import add_mark
-from cronstable.cli.state.items import list_items
 from cronstable.messages.report_text import format_short_message
+from cronstable_daemon.cli.state.copy import CopyResult, copy_all
+from cronstable_daemon.cli.state.copy_mark import add_mark
+from cronstable_daemon.cli.state.items import list_items
 from tests.daemons import DUE, REPORT, virtual
 from tests.expiry import DictStore
 from tests.scenarios.audit.cluster import expect

@@ -12,7 +12,7 @@ from itertools import product
 import anyio
 import pytest
 
-from cronstable_builtin.web.server.context import ApiContext
+from cronstable_daemon.builtin.web.server.context import ApiContext
 from tests.audits import ask
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.stories.story import ALONE, EVENTS, GOSSIP, GROUPS, LEASE, POLICIES, SETUPS, Stories, make_fleet

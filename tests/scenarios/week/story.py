@@ -14,9 +14,9 @@ import anyio
 from msgspec.structs import replace
 
 from cronstable.api import template_variables
-from cronstable.cli.crontab_import.duplicates import Duplicate
 from cronstable.testing.clock import run_virtual, until
-from cronstable_builtin.cron_lines import watch
+from cronstable_daemon.features.cron_lines import watch
+from cronstable_daemon.system_cron.duplicates import Duplicate
 from tests.daemons import DUE
 from tests.scenarios.paging_site import add_pager
 from tests.setups import Guide, OneMachine

@@ -1,7 +1,7 @@
 """Excuses for a retry sequence that ends in silence, or too early."""
 
-from cronstable.engine.retry.rules.decisions import TAKEOVER_GRACE
-from cronstable.engine.retry.rules.ownership import REQUEST_TIMEOUT
+from cronstable_daemon.engine.retry.rules.decisions import TAKEOVER_GRACE
+from cronstable_daemon.engine.retry.rules.ownership import REQUEST_TIMEOUT
 from tests.seeded.evidence import STATE_FAULTS
 from tests.seeded.excuses.reports import died_with_the_only_copy, for_lost_report, outlived_its_daemon
 from tests.seeded.excuses.spells import (

@@ -1,6 +1,6 @@
 """While a shared state store is away, no run starts without its lock or its hold. No finding has an excuse."""
 
-from cronstable.engine.state.history import MAX_AGE
+from cronstable_daemon.engine.state.history import MAX_AGE
 from tests.seeded.evidence import show_time
 
 IN_FLIGHT = 0.1

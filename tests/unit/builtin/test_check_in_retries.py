@@ -11,7 +11,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.check_ins.observer import CheckInSender
+from cronstable_daemon.builtin.check_ins.observer import CheckInSender
 
 OPTIONS = JobOptions(raw={"monitor": {"url": {"value": "https://h/sesame"}}})
 JOB = Job("a", "true", Schedule.parse("@daily", job_name="a", zone=UTC), OPTIONS)

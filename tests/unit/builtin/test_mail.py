@@ -18,8 +18,8 @@ from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
-from cronstable_builtin import mail as mail_reporter
-from cronstable_builtin.mail import MailSettings, make, parse
+from cronstable_daemon.builtin import mail as mail_reporter
+from cronstable_daemon.builtin.mail import MailSettings, make, parse
 
 MakeReport = Callable[..., Report]
 

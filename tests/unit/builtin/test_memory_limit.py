@@ -10,7 +10,7 @@ from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import LiveRun, RunKey
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.resources import memory_limit
+from cronstable_daemon.builtin.resources import memory_limit
 
 
 @pytest.mark.parametrize(("samples", "ended_at"), [("+", []), ("++-++-+", []), ("+++", [0.04]), ("-+++", [0.24])])

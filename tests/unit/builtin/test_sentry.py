@@ -12,7 +12,7 @@ from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Repo
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
-from cronstable_builtin import sentry
+from cronstable_daemon.builtin import sentry
 
 DSN: Json = {"value": "https://sesame@sentry.example.org/1"}
 

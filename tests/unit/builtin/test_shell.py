@@ -14,7 +14,7 @@ from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.shell import build_environment, make, parse
+from cronstable_daemon.builtin.shell import build_environment, make, parse
 
 MakeReport = Callable[..., Report]
 

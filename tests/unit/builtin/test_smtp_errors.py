@@ -11,7 +11,7 @@ import pytest
 import trustme
 
 from cronstable.api import NotDelivered
-from cronstable_builtin.mail import make, parse
+from cronstable_daemon.builtin.mail import make, parse
 
 pytestmark = pytest.mark.anyio
 

@@ -4,7 +4,7 @@ import pytest
 
 from cronstable.model.job import Json
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.templating import Templates, check_syntax
+from cronstable_daemon.builtin.templating import Templates, check_syntax
 
 VARIABLES: dict[str, Json] = {"name": "backup", "schedule": "@daily", "stdout": "<b>&", "leader": None}
 

@@ -14,7 +14,7 @@ from opentelemetry.trace import StatusCode
 from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
-from cronstable_builtin.tracing.observer import RunSpans, create_tracer
+from cronstable_daemon.builtin.tracing.observer import RunSpans, create_tracer
 
 JOB = Job("a", "true", Schedule.parse("* * * * *", job_name="a", zone=UTC), JobOptions())
 KEY = RunKey("r1", "a", 1_800_000_000, 1, Trigger.RETRY)

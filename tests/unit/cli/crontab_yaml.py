@@ -2,12 +2,12 @@
 
 from msgspec.structs import replace
 
-from cronstable.cli.crontab_import.crons import Cron, Setup
-from cronstable.cli.crontab_import.entries import Entry
-from cronstable.cli.crontab_import.jobs import Conversion, build_job
-from cronstable.cli.crontab_import.machine import Crontab
-from cronstable.cli.crontab_import.mail import Mail
-from cronstable.cli.crontab_import.yaml_text import format_common_file
+from cronstable_daemon.cli.crontab_import.yaml_text import format_common_file
+from cronstable_daemon.system_cron.crons import Cron, Setup
+from cronstable_daemon.system_cron.entries import Entry
+from cronstable_daemon.system_cron.jobs import Conversion, build_job
+from cronstable_daemon.system_cron.machine import Crontab
+from cronstable_daemon.system_cron.mail import Mail
 
 
 def format_lines(lines):

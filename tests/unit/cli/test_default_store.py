@@ -7,15 +7,15 @@ import os
 import pytest
 from click.testing import CliRunner
 
-from cronstable.cli.default_store import DefaultStore
-from cronstable.cli.loading import create_loader, load_once
-from cronstable.cli.state.commands import state_command
 from cronstable.configured_store import ConfiguredStore
-from cronstable.daemon.identity import list_daemon_names
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import load_plugins
 from cronstable.system import node_files
 from cronstable.system.directory_names import DirectoryNames
+from cronstable_daemon.cli.default_store import DefaultStore
+from cronstable_daemon.cli.loading import create_loader, load_once
+from cronstable_daemon.cli.state.commands import state_command
+from cronstable_daemon.lifecycle.identity import list_daemon_names
 
 PLUGINS = load_plugins({})
 NEEDS_STORE = {"onMissed": "run-once", "concurrencyPolicy": "Forbid", "concurrencyScope": "cluster"}

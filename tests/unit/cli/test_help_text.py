@@ -7,10 +7,10 @@ import shlex
 import click
 import pytest
 
-from cronstable.cli.help_text import put_examples_first
-from cronstable.cli.main import _build_parser
-from cronstable.cli.plugin_commands import list_plugin_commands
-from cronstable.cli.registry import list_commands
+from cronstable_daemon.cli.help_text import put_examples_first
+from cronstable_daemon.cli.main import _build_parser
+from cronstable_daemon.cli.plugin_commands import list_plugin_commands
+from cronstable_daemon.cli.registry import list_commands
 
 MAX_WORDS = 130
 """The words of a help between its examples and its exit codes. Further details belong after the form feed."""

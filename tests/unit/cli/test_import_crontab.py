@@ -11,11 +11,11 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.cli.main import run
 from cronstable.config import LoadResult, load
 from cronstable.config.crontabs.reader import CronLine, CrontabReader
 from cronstable.model.finding import Severity
 from cronstable.plugin.manager import load_plugins
+from cronstable_daemon.cli.main import run
 from tests.unit.cli.crontab_yaml import format_lines
 
 USER = """\

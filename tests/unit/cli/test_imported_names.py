@@ -2,8 +2,8 @@
 
 import pytest
 
-from cronstable.cli.crontab_import.names import choose_names
 from cronstable.config.crontabs.reader import CrontabReader
+from cronstable_daemon.cli.crontab_import.names import choose_names
 
 
 def name(file, *commands):

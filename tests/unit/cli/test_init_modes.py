@@ -2,7 +2,7 @@
 
 import os
 
-from cronstable.cli.init import write_starter
+from cronstable_daemon.cli.init import write_starter
 
 
 def test_a_strict_umask_does_not_hide_the_starter_from_the_service(tmp_path):

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.cli.main import run
-from cronstable.cli.registry import list_commands
+from cronstable_daemon.cli.main import run
+from cronstable_daemon.cli.registry import list_commands
 
 GOOD = "jobs:\n  - name: a\n    command: 'true'\n    schedule: '* * * * *'\n"
 
@@ -40,7 +40,7 @@ def test_an_unknown_option_is_a_usage_error(capsys: pytest.CaptureFixture[str]) 
 def test_a_missing_default_configuration_is_reported_with_a_remedy(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("cronstable.cli.main.DEFAULT_CONFIG", str(tmp_path / "none"))
+    monkeypatch.setattr("cronstable_daemon.cli.main.DEFAULT_CONFIG", str(tmp_path / "none"))
     assert run(["-v"]) == 1
     error = capsys.readouterr().err
     assert "cronstable init" in error

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 import pytest
 from click.testing import CliRunner, Result
 
-from cronstable.cli import plugins as module
 from cronstable.plugin.manager import PluginHealth, PluginInfo, Plugins
+from cronstable_daemon.cli import plugins as module
 
 
 def plugin(name: str, builtin: bool = False) -> PluginInfo:

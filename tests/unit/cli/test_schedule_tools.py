@@ -8,10 +8,10 @@ import pytest
 from click import Command
 from click.testing import CliRunner, Result
 
-from cronstable.cli import loading
-from cronstable.cli.schedule_tools import explain_command
 from cronstable.model.clock import Instant
-from cronstable_builtin.remote.next_runs import next_command
+from cronstable_daemon.cli import loading
+from cronstable_daemon.cli.remote.next_runs import next_command
+from cronstable_daemon.cli.schedule_tools import explain_command
 from tests.calendars import add_ranges
 
 NEW_YEAR = 1_767_225_600  # 2026-01-01T00:00:00Z

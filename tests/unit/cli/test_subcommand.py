@@ -2,10 +2,10 @@
 
 import pytest
 
-from cronstable.cli import subcommand
-from cronstable.cli.main import run
-from cronstable.cli.registry import list_commands
 from cronstable.plugin.builtins import COMMAND_NAMES
+from cronstable_daemon.cli import subcommand
+from cronstable_daemon.cli.main import run
+from cronstable_daemon.cli.registry import list_commands
 
 PLUGIN = """
 import click

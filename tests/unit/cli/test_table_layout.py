@@ -6,7 +6,7 @@ import pytest
 from rich.cells import cell_len
 from rich.console import Console
 
-from cronstable.cli.terminal import Cell, render_table
+from cronstable_daemon.cli.terminal import Cell, render_table
 
 
 def render(width, rows):

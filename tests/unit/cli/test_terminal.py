@@ -5,7 +5,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from cronstable.cli.terminal import (
+from cronstable.model.printable import format_span
+from cronstable_daemon.cli.terminal import (
     Cell,
     convert_times,
     format_duration,
@@ -15,7 +16,6 @@ from cronstable.cli.terminal import (
     sanitize_output,
     show_table,
 )
-from cronstable.model.printable import format_span
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_control_sequences_in_names_are_neutralized(text: str, shown: str) -> No
 def test_output_keeps_its_colours_on_a_terminal_only(monkeypatch: pytest.MonkeyPatch) -> None:
     line = "old\r\x1b[31mred\x1b[0m\x1b[2J\x1b]52;c;x\x07\x08\x9b\x1b(B end"
     assert sanitize_output(line) == "red end"
-    monkeypatch.setattr("cronstable.cli.terminal.is_terminal", lambda: True)
+    monkeypatch.setattr("cronstable_daemon.cli.terminal.is_terminal", lambda: True)
     assert sanitize_output(line) == "\x1b[31mred\x1b[0m end"
 
 
@@ -85,7 +85,7 @@ def test_columns_are_as_wide_as_what_is_in_them(capsys: pytest.CaptureFixture[st
 def test_terminal_tables_have_colours_unless_disabled(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cronstable.cli.terminal.is_terminal", lambda: True)
+    monkeypatch.setattr("cronstable_daemon.cli.terminal.is_terminal", lambda: True)
     monkeypatch.setenv("FORCE_COLOR", "1")
     show_table(["A"], [[Cell("failed", "bold red")]])
     assert "\x1b[1;31mfailed" in capsys.readouterr().out

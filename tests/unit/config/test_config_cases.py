@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from cronstable.cli.init import write_starter
-from cronstable.cli.main import run
 from cronstable.config import LoadResult, format_findings, load
 from cronstable.model.finding import Severity, format_key_path
 from cronstable.plugin.manager import Plugins
+from cronstable_daemon.cli.init import write_starter
+from cronstable_daemon.cli.main import run
 from tests.case_files import CASES, read_case
 
 

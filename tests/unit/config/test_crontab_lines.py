@@ -2,8 +2,8 @@
 
 import pytest
 
-from cronstable.cli.main import run
 from cronstable.model.crontab_lines import KEYS_PER_NAME, CrontabLines, identify_lines
+from cronstable_daemon.cli.main import run
 
 
 @pytest.fixture

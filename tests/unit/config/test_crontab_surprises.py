@@ -3,9 +3,9 @@
 import pytest
 import yaml
 
-from cronstable.cli.main import run
 from cronstable.config import format_findings
-from cronstable.engine.state.rules.versions import describe_jobs
+from cronstable_daemon.cli.main import run
+from cronstable_daemon.engine.state.rules.versions import describe_jobs
 
 JANUARY_10 = 1_799_539_200
 ON, OFF = "CRONSTABLE_LIKE_CRON=1", "CRONSTABLE_LIKE_CRON=0"

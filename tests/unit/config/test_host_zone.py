@@ -6,9 +6,9 @@ from importlib.resources import files
 
 import pytest
 
-from cronstable.cli.main import run
 from cronstable.config import format_findings, zones
 from cronstable.model.fingerprint import identify_schedule
+from cronstable_daemon.cli.main import run
 
 BERLIN = {"TZ": "Europe/Berlin"}
 

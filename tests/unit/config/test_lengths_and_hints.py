@@ -6,10 +6,10 @@ import click
 import pytest
 from jsonschema import Draft202012Validator
 
-from cronstable.cli.schedule_tools import Length
 from cronstable.config import compose_schema, format_findings
 from cronstable.plugin.manager import load_plugins
-from cronstable_builtin.remote.control import _parse_for
+from cronstable_daemon.cli.remote.control import _parse_for
+from cronstable_daemon.cli.schedule_tools import Length
 
 LENGTHS = [("90s", 90), ("30m", 1800), ("1h30m", 5400), ("1h 30m", 5400), ("2d", 172_800), ("1w", 604_800)]
 RETRY = "onFailure: {{retry: {{maximumRetries: 2, initialDelay: {}}}}}"

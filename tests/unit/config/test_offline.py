@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from cronstable.cli.main import run
+from cronstable_daemon.cli.main import run
 
 JOB = "{name: a, command: work, schedule: '@hourly', %s}"
 POSTGRES = "{backend: postgres, postgres: {url: '${NO_URL}', password: {fromFile: /no/secret}}}"

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from cronstable.api import Outcome, Report, RunKey, RunRecord, template_variables
-from cronstable_builtin.shell import build_environment
-from cronstable_builtin.templating import Templates
+from cronstable_daemon.builtin.shell import build_environment
+from cronstable_daemon.builtin.templating import Templates
 
 FILE = "defaults: {tags: [team]}\njobs:\n- name: web-sync\n  command: 'true'\n  schedule: '@daily'\n  "
 

@@ -7,13 +7,13 @@ import yaml
 from jsonschema import Draft202012Validator
 from msgspec import structs
 
-from cronstable.cli.main import run
 from cronstable.config import compose_schema, format_findings, load
 from cronstable.config.schema import compose
 from cronstable.config.typed_variables import _list_stand_ins, _takes_no_free_text, allow_variables
 from cronstable.config.validation.validate import Validator
 from cronstable.plugin.descriptors import ConfigFragment
 from cronstable.plugin.manager import PluginInfo, Provided, load_plugins
+from cronstable_daemon.cli.main import run
 
 JOB = "jobs:\n  - name: a\n    command: work\n    schedule: '@daily'\n    "
 VALUES = [

@@ -4,7 +4,7 @@ from dataclasses import replace
 from itertools import permutations
 
 from cronstable.api import Outcome, RunKey, RunRecord, merge_rows
-from cronstable_builtin.web.documents.runs import describe_run
+from cronstable_daemon.builtin.web.documents.runs import describe_run
 from tests.daemons import DUE
 
 

@@ -62,6 +62,6 @@ def test_the_manual_explains_each_word_once():
 
 
 def test_the_dashboard_has_the_same_words():
-    script = (REPO / "cronstable_builtin/web/ui/model.js").read_text("utf-8")
+    script = (REPO / "cronstable_daemon/builtin/web/ui/model.js").read_text("utf-8")
     table = script.partition("const STATES = {")[2].partition("\n};")[0]
     assert {name_state(key) for key in re.findall(r'(?m)^  "?([a-z ]+)"?:', table)} == set(State)

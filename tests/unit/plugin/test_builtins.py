@@ -40,7 +40,7 @@ def test_the_http_runner_is_listed_and_disabled_with_the_job_keys(plugins: Plugi
 
 
 def test_without_the_package_the_host_loads_its_own_plugins_quietly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "cronstable_builtin", None)
+    monkeypatch.setitem(sys.modules, "cronstable_daemon", None)
     plugins = load_plugins({})
     names = [health.plugin.name for health in plugins.health if health.plugin.builtin]
     assert names == ["builtin.jobs", "builtin.cluster", "builtin.state", "builtin.notify"]
@@ -49,6 +49,6 @@ def test_without_the_package_the_host_loads_its_own_plugins_quietly(monkeypatch:
 
 
 def test_one_missing_module_of_the_package_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "cronstable_builtin.web", None)
+    monkeypatch.setitem(sys.modules, "cronstable_daemon.builtin.web", None)
     (warning,) = load_plugins({}).list_warnings()
     assert warning.startswith("plugin builtin.web ")

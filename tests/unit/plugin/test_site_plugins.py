@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from cronstable.cli.loading import load_once
-from cronstable.cli.plugins import plugins_command
 from cronstable.config import format_findings
 from cronstable.config.plugin_uses import import_used
+from cronstable_daemon.cli.loading import load_once
+from cronstable_daemon.cli.plugins import plugins_command
 
 HEADER = """
 from cronstable.api import *

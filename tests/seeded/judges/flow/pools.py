@@ -1,8 +1,8 @@
 """A pool keeps its limit, serves the oldest first, and lets no wait outlast its deadline."""
 
 from cronstable.api import Refused
-from cronstable.engine.admission.controller import STORE_CHECK_INTERVAL
-from cronstable.engine.claims.rules.handover import NOTE_POLL_INTERVAL
+from cronstable_daemon.engine.admission.controller import STORE_CHECK_INTERVAL
+from cronstable_daemon.engine.claims.rules.handover import NOTE_POLL_INTERVAL
 from tests.seeded import excuses
 from tests.seeded.evidence import AMNESIA, show_time
 from tests.seeded.excuses.spells import list_spells_without_state

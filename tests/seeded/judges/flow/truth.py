@@ -3,7 +3,7 @@
 import math
 
 from cronstable.api import Outcome
-from cronstable.engine.retry.rules.ownership import LOCK_TTL
+from cronstable_daemon.engine.retry.rules.ownership import LOCK_TTL
 from tests.seeded.evidence import AMNESIA, LOG_FAULTS, STATE_FAULTS
 from tests.seeded.excuses import BRIDGED, WRITE_TIME
 from tests.seeded.plan import TTL, get_pool

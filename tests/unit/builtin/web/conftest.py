@@ -35,13 +35,13 @@ from cronstable.api import (
     RunRecord,
     Schedule,
 )
-from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.model.results import update_last_run
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.host import SeededIds
-from cronstable_builtin.web.server import streams
-from cronstable_builtin.web.service import make
-from cronstable_builtin.web.settings import parse
+from cronstable_daemon.builtin.web.server import streams
+from cronstable_daemon.builtin.web.service import make
+from cronstable_daemon.builtin.web.settings import parse
+from cronstable_daemon.engine.journal.recent_output import RecentOutput
 
 NOON = 1_800_000_000.0
 DEADLINE = 20.0

@@ -8,8 +8,8 @@ import anyio
 import pytest
 
 from cronstable.api import Decision, DecisionRecord, Outcome, Reason, Resources, RunFinished, RunKey, RunRecord, Verdict
-from cronstable_builtin.web.documents import ical
-from cronstable_builtin.web.server.event_log import EventLog
+from cronstable_daemon.builtin.web.documents import ical
+from cronstable_daemon.builtin.web.server.event_log import EventLog
 
 pytestmark = pytest.mark.anyio
 

@@ -7,8 +7,8 @@ import jsonschema
 import pytest
 
 from cronstable.api import InvalidSettings, Problem, ServiceProvider, Severity
-from cronstable_builtin import web
-from cronstable_builtin.web.settings import (
+from cronstable_daemon.builtin import web
+from cronstable_daemon.builtin.web.settings import (
     ALL_SCOPES,
     MetricsSettings,
     NodeHistory,
@@ -273,7 +273,11 @@ def test_the_schema_refuses_undocumented_values(section: dict[str, Any]) -> None
 def test_the_plugin_provides_one_service_for_the_key_web() -> None:
     (provider,) = web.cronstable_services()
     assert isinstance(provider, ServiceProvider)
-    assert (provider.name, provider.section, provider.factory) == ("web", "web", "cronstable_builtin.web.service:make")
+    assert (provider.name, provider.section, provider.factory) == (
+        "web",
+        "web",
+        "cronstable_daemon.builtin.web.service:make",
+    )
     section = {"listen": ["http://127.0.0.1:8080"]}
     assert provider.parse(section) == parse(section)
 

@@ -12,5 +12,5 @@ def server(tmp_path, monkeypatch):
     made.write({"bin/rpm": "#!/bin/sh\ncase $3 in */packaged) ;; *) exit 1; esac\n"})
     monkeypatch.setattr("socket.gethostname", lambda: made.host)
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
-    monkeypatch.setattr("cronstable.cli.crontab_import.machine._PACKAGE_QUERIES", [("rpm", "--query", "--file")])
+    monkeypatch.setattr("cronstable_daemon.system_cron.machine._PACKAGE_QUERIES", [("rpm", "--query", "--file")])
     return made

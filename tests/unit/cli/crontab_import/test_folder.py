@@ -5,8 +5,8 @@ from zoneinfo import TZPATH
 
 import pytest
 
-from cronstable.cli.crontab_import import folder
-from cronstable.cli.crontab_import.command import crontab_command
+from cronstable_daemon.cli.crontab_import import folder
+from cronstable_daemon.cli.crontab_import.command import crontab_command
 from tests.unit.cli.crontab_import.machines import DEBIAN, SPOOL, Server, as_root
 
 pytestmark = as_root

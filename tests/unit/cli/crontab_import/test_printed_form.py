@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from cronstable.cli.crontab_import import crons
-from cronstable.cli.crontab_import.crons import Cron
+from cronstable_daemon.system_cron import crons
+from cronstable_daemon.system_cron.crons import Cron
 from tests.unit.cli.crontab_import.machines import DEBIAN, as_root
 
 RUN_PARTS = "25 6 * * * root test -x /usr/sbin/anacron || { cd / && run-parts --report /etc/cron.daily; }\n"

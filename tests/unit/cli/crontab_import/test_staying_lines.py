@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from cronstable.cli.crontab_import import crons
-from cronstable.cli.crontab_import.managed import find_managed
+from cronstable_daemon.system_cron import crons
+from cronstable_daemon.system_cron.managed import find_managed
 from tests.unit.cli.crontab_import.machines import ALPINE, CRONIE, DEBIAN, SPOOL, as_root
 
 pytestmark = as_root
@@ -131,7 +131,7 @@ def test_equal_lines_stay_together(server):
 
 
 def test_busybox_never_overlaps_and_skips_a_name_with_a_dot(server, monkeypatch):
-    monkeypatch.setattr("cronstable.cli.crontab_import.machine.find_account", lambda kind, name: 0)
+    monkeypatch.setattr("cronstable_daemon.system_cron.machine.find_account", lambda kind, name: 0)
     found = import_text(server, "busybox", "", **{"etc/crontabs/ann.lee": FIRST})
     assert [job.options.concurrency_policy for job in found.jobs.values()] == ["Forbid"]
     assert "ann.lee: cron skips this file, because its name has a dot" in found.err

@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from cronstable.cli.crontab_import.duplicates import find_duplicates
-from cronstable.cli.crontab_import.marks import MARK
+from cronstable_daemon.system_cron.duplicates import find_duplicates
+from cronstable_daemon.system_cron.marks import MARK
 from tests.unit.cli.crontab_import.machines import DEBIAN, SPOOL, as_root
 
 pytestmark = as_root

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import pytest
 
 from cronstable.builtin.memory_state import Contents, MemoryStateStore
-from cronstable.cli.state.copy import MAX_ITEMS, CopyResult, copy_all, verify
-from cronstable.cli.state.items import Item, list_items, read_records
 from cronstable.model.lease import StoreUnavailable
 from cronstable.testing.clock import VirtualClock, run_virtual
+from cronstable_daemon.cli.state.copy import MAX_ITEMS, CopyResult, copy_all, verify
+from cronstable_daemon.cli.state.items import Item, list_items, read_records
 from tests.state_items import make_item, read_all
 
 DATA = {("stream", f"runs/{n}"): [b"%d" % i for i in range(n % 7 + 1)] for n in range(40)}

@@ -8,11 +8,11 @@ import anyio
 import pytest
 from click.testing import CliRunner
 
-from cronstable.cli.state import json_line
-from cronstable.cli.state.commands import state_command
 from cronstable.configured_store import ConfiguredStore
-from cronstable.engine.state.rules.records import encode
 from cronstable.system import text_files
+from cronstable_daemon.cli.state import json_line
+from cronstable_daemon.cli.state.commands import state_command
+from cronstable_daemon.engine.state.rules.records import encode
 from tests.state_items import read_backup, write_backup
 
 MIB = 2**20

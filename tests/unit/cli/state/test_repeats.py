@@ -3,8 +3,8 @@
 import anyio
 import pytest
 
-from cronstable.cli.state.repeats import advise_on_repeats, find_newest_times, list_repeated_jobs
-from cronstable.engine.state.rules.records import encode
+from cronstable_daemon.cli.state.repeats import advise_on_repeats, find_newest_times, list_repeated_jobs
+from cronstable_daemon.engine.state.rules.records import encode
 from tests.daemons import make_job
 from tests.state_items import make_item
 

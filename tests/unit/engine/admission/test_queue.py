@@ -5,12 +5,12 @@ from itertools import product
 import pytest
 
 from cronstable.api import ActiveAttempt, Admission, AdmissionRequest, RuleScope, Trigger
-from cronstable.engine.admission.rules.queue import AdmissionQueue
-from cronstable.engine.admission.rules.statuses import ParentStatusTracker
-from cronstable.engine.admission.rules.waiter import Waiter
-from cronstable.engine.claims.values import ResultTracker
 from cronstable.model.admission import MAX_WAITING, AppliedRule
 from cronstable.model.job_rules import JobRules
+from cronstable_daemon.engine.admission.rules.queue import AdmissionQueue
+from cronstable_daemon.engine.admission.rules.statuses import ParentStatusTracker
+from cronstable_daemon.engine.admission.rules.waiter import Waiter
+from cronstable_daemon.engine.claims.values import ResultTracker
 from tests.daemons import make_job
 
 

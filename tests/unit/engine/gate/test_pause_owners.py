@@ -3,9 +3,9 @@
 import pytest
 
 from cronstable.api import Pause
-from cronstable.engine.gate.pause_owners import PauseOwners
-from cronstable.engine.gate.rules.pauses import PauseChange, PauseInterval
 from cronstable.model.job_names import JobNames, NameUse
+from cronstable_daemon.engine.gate.pause_owners import PauseOwners
+from cronstable_daemon.engine.gate.rules.pauses import PauseChange, PauseInterval
 
 RENAMED_AT = 1000
 

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.engine.journal.capture import CONTEXT_BYTES, LineBatch, StreamCapture, format_prefix
 from cronstable.model.redaction import Mask
 from cronstable.model.runs import Line, RunKey
+from cronstable_daemon.engine.journal.capture import CONTEXT_BYTES, LineBatch, StreamCapture, format_prefix
 
 KEY = RunKey("r", "job", 60)
 NO_MASK = Mask(()).apply

@@ -5,8 +5,8 @@ from functools import partial
 import anyio
 import pytest
 
-from cronstable.engine.journal.deferred_ends import MAX_DELAY, DeferredEnds
 from cronstable.testing.clock import VirtualClock, run_virtual
+from cronstable_daemon.engine.journal.deferred_ends import MAX_DELAY, DeferredEnds
 
 
 def test_a_flush_runs_callbacks_in_order_and_stops_deferring() -> None:

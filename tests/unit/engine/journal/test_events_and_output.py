@@ -5,17 +5,17 @@ import logging
 import anyio
 import pytest
 
-from cronstable.engine.journal.capture import LineBatch
-from cronstable.engine.journal.recent_output import (
+from cronstable.model.events import LeaderChanged, QuorumChanged
+from cronstable.model.runs import Line, RunKey
+from cronstable.system.event_bus import SUBSCRIBER_QUEUE_LIMIT, EventBus
+from cronstable_daemon.engine.journal.capture import LineBatch
+from cronstable_daemon.engine.journal.recent_output import (
     BYTES_OF_FINISHED,
     CHARACTERS_PER_RUN,
     FINISHED_RUNS,
     LONGEST_LINE,
     RecentOutput,
 )
-from cronstable.model.events import LeaderChanged, QuorumChanged
-from cronstable.model.runs import Line, RunKey
-from cronstable.system.event_bus import SUBSCRIBER_QUEUE_LIMIT, EventBus
 
 pytestmark = pytest.mark.anyio
 

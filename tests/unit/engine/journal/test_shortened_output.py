@@ -13,15 +13,15 @@ from cronstable_notify_webhook.body import render_default
 from sentry_sdk.serializer import serialize
 
 from cronstable.api import HttpByteStream, Line, Outcome, Report, RunKey, RunRecord, template_variables
-from cronstable.engine.journal.capture import StreamCapture
-from cronstable.engine.journal.recent_output import truncate_line
-from cronstable.engine.state.output_archive import keep_tail
-from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, encode
 from cronstable.model.output import shorten_output
 from cronstable.model.redaction import Mask
-from cronstable_builtin import sentry, shell
-from cronstable_builtin.check_ins.observer import build_body
-from cronstable_builtin.http.answer import copy_answer
+from cronstable_daemon.builtin import sentry, shell
+from cronstable_daemon.builtin.check_ins.observer import build_body
+from cronstable_daemon.builtin.http.answer import copy_answer
+from cronstable_daemon.engine.journal.capture import StreamCapture
+from cronstable_daemon.engine.journal.recent_output import truncate_line
+from cronstable_daemon.engine.state.output_archive import keep_tail
+from cronstable_daemon.engine.state.rules.records import MAX_RECORD_BYTES, encode
 from tests.daemons import make_job
 
 ENDS = ("END-OUT", "END-ERR")

@@ -5,8 +5,8 @@ from datetime import UTC
 import pytest
 
 from cronstable.cron.expression import Schedule
-from cronstable.engine.occurrences.due import Batch, DueQueue
 from cronstable.model.job import Job, JobOptions
+from cronstable_daemon.engine.occurrences.due import Batch, DueQueue
 
 MINUTE = 60
 NOON = 1_800_000_000 - 1_800_000_000 % 86_400 + 12 * 3600

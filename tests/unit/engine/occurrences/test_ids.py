@@ -9,13 +9,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.cron.expression import Schedule
-from cronstable.engine.occurrences.ids import (
+from cronstable.model.run_date import RunDate, compute_date
+from cronstable.model.runs import RunKey, Trigger
+from cronstable_daemon.engine.occurrences.ids import (
     build_occurrence_env,
     format_scheduled_at,
     make_occurrence_id,
 )
-from cronstable.model.run_date import RunDate, compute_date
-from cronstable.model.runs import RunKey, Trigger
 
 KEY = RunKey("r1", "backup", 1767225600)
 

@@ -10,10 +10,10 @@ import pytest
 
 from cronstable.api import Alert, NotifierBackend, Outcome, Report, RunKey, RunRecord, shorten_group, template_variables
 from cronstable.config.report_sections import parse_notifier_settings
-from cronstable.engine.reporting.group_contents import format_repair, make_group
-from cronstable.engine.reporting.group_window import takes_groups
 from cronstable.messages.group_text import INCIDENTAL
 from cronstable.model.runs import INTERRUPTED
+from cronstable_daemon.engine.reporting.group_contents import format_repair, make_group
+from cronstable_daemon.engine.reporting.group_window import takes_groups
 from tests.daemons import DUE, get_plugins, make_job
 
 URL = {"url": {"value": "https://chat.invalid/"}}
@@ -167,7 +167,7 @@ def test_a_failure_for_output_alone_has_the_exit_code_and_warns_of_a_pipe(comman
 
 
 def test_the_dashboard_ignores_the_same_parts_of_an_error():
-    script = files("cronstable_builtin.web").joinpath("ui/incidents/facts.js").read_text(encoding="utf-8")
+    script = files("cronstable_daemon.builtin.web").joinpath("ui/incidents/facts.js").read_text(encoding="utf-8")
     assert f"const INCIDENTAL = /{INCIDENTAL.pattern}/g;" in script
 
 

@@ -8,14 +8,6 @@ import pytest
 
 from cronstable.api import Metrics
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.journal.recent_runs import RecentRuns
-from cronstable.engine.reporting.delivery import NotifierCounts
-from cronstable.engine.reporting.metrics import (
-    LAG_SAMPLE_INTERVAL,
-    LAG_SAMPLES,
-    MetricsCollector,
-    parse_duration_bounds,
-)
 from cronstable.model.clock import Instant
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.hooks import JobEvent, Lateness
@@ -23,6 +15,14 @@ from cronstable.model.metrics import DURATION_BOUNDS, Histogram, HistogramBuilde
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
 from cronstable.testing.clock import VirtualClock
+from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.reporting.delivery import NotifierCounts
+from cronstable_daemon.engine.reporting.metrics import (
+    LAG_SAMPLE_INTERVAL,
+    LAG_SAMPLES,
+    MetricsCollector,
+    parse_duration_bounds,
+)
 from tests.daemons import make_job
 
 NOON = 1_800_000_000.0

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.engine.reporting.rules.alerts import Incident, merge_renamed
+from cronstable_daemon.engine.reporting.rules.alerts import Incident, merge_renamed
 
 
 def make_incident(held):

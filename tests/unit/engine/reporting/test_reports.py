@@ -14,17 +14,6 @@ import pytest
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.cron.expression import Schedule
-from cronstable.engine.journal.observer import Observers
-from cronstable.engine.reporting.cluster_events import ClusterEvents
-from cronstable.engine.reporting.delivery import (
-    ATTEMPTS,
-    QUEUE_LIMIT,
-    SHUTDOWN_GRACE,
-    NotifierCounts,
-)
-from cronstable.engine.reporting.reports import ReportSender
-from cronstable.engine.reporting.rules import resending as backlog
-from cronstable.engine.reporting.sections import SectionParser
 from cronstable.messages.notifier_calls import SEND_TIMEOUT
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.finding import Problem
@@ -42,6 +31,17 @@ from cronstable.system.files import SystemFiles
 from cronstable.system.secret import SecretSource
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost
+from cronstable_daemon.engine.journal.observer import Observers
+from cronstable_daemon.engine.reporting.cluster_events import ClusterEvents
+from cronstable_daemon.engine.reporting.delivery import (
+    ATTEMPTS,
+    QUEUE_LIMIT,
+    SHUTDOWN_GRACE,
+    NotifierCounts,
+)
+from cronstable_daemon.engine.reporting.reports import ReportSender
+from cronstable_daemon.engine.reporting.rules import resending as backlog
+from cronstable_daemon.engine.reporting.sections import SectionParser
 from tests.masks import make_secrets
 
 NOTHING_UNDONE = SimpleNamespace(undone=SimpleNamespace(list_for_alert=lambda job: ()))

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from cronstable.engine.journal.request import RunRequest
-from cronstable.engine.runs import masking
 from cronstable.model.runs import RunKey
 from cronstable.testing.clock import VirtualClock
+from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.runs import masking
 from tests.daemons import make_job
 from tests.masks import make_secrets
 

@@ -6,10 +6,6 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from cronstable.engine.journal.capture import SAVED_CHARACTERS, StreamCapture
-from cronstable.engine.journal.recent_runs import OUTPUT_BYTES_IN_TOTAL, OUTPUT_BYTES_PER_JOB, RecentRuns
-from cronstable.engine.state.rules.records import WriteKind
-from cronstable.engine.state.write_queue import Write, WriteQueue
 from cronstable.model.events import RunFinished
 from cronstable.model.job_names import JobNames
 from cronstable.model.output import BYTES_PER_QUEUE, DISCARDED, measure_output, truncate_output
@@ -18,6 +14,10 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.system.clock import SystemClock
 from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.system.event_bus import EventBus
+from cronstable_daemon.engine.journal.capture import SAVED_CHARACTERS, StreamCapture
+from cronstable_daemon.engine.journal.recent_runs import OUTPUT_BYTES_IN_TOTAL, OUTPUT_BYTES_PER_JOB, RecentRuns
+from cronstable_daemon.engine.state.rules.records import WriteKind
+from cronstable_daemon.engine.state.write_queue import Write, WriteQueue
 
 pytestmark = pytest.mark.anyio
 

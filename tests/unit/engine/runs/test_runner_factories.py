@@ -8,10 +8,10 @@ import anyio
 import pytest
 
 from cronstable.api import RunnerBackend
-from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.plugin.errors import PluginError
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
+from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 
 
 class Plugin:

@@ -3,10 +3,10 @@
 from typing import Any
 from unittest.mock import Mock
 
-from cronstable.engine.journal.capture import LineBatch
-from cronstable.engine.journal.recent_output import RecentOutput
-from cronstable.engine.runs.output_sink import STDOUT_TIMEOUT, OutputSink
 from cronstable.testing.clock import VirtualClock, run_virtual
+from cronstable_daemon.engine.journal.capture import LineBatch
+from cronstable_daemon.engine.journal.recent_output import RecentOutput
+from cronstable_daemon.engine.runs.output_sink import STDOUT_TIMEOUT, OutputSink
 
 
 class Reader:

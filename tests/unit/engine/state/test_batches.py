@@ -2,11 +2,11 @@
 
 import pytest
 
-from cronstable.engine.state import queue_writer
-from cronstable.engine.state.rules.records import decode
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS
 from cronstable.testing.clock import until
+from cronstable_daemon.engine.state import queue_writer
+from cronstable_daemon.engine.state.rules.records import decode
 from tests.unit.engine.state.world import RUNS, Store, play, policy
 
 

@@ -5,16 +5,16 @@ from typing import Any
 import anyio
 import pytest
 
-from cronstable.engine.state import write_queue
-from cronstable.engine.state.client import Absent, Conflict, Newest, Stored, Unavailable
-from cronstable.engine.state.rules.records import WriteKind, encode
-from cronstable.engine.state.write_queue import Write, WriteQueue
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import (
     Document,
     LockCount,
 )
 from cronstable.testing.clock import run_virtual, until
+from cronstable_daemon.engine.state import write_queue
+from cronstable_daemon.engine.state.client import Absent, Conflict, Newest, Stored, Unavailable
+from cronstable_daemon.engine.state.rules.records import WriteKind, encode
+from cronstable_daemon.engine.state.write_queue import Write, WriteQueue
 from tests.unit.engine.state.world import LOG, RUNS, Store, World, play, policy
 
 

@@ -4,9 +4,9 @@ import anyio
 import pytest
 
 from cronstable.api import Outcome, RunKey, RunRecord
-from cronstable.engine.state import history_cache
-from cronstable.engine.state.rules.records import decode_runs, encode, encode_run
 from cronstable.plugin.contract.state_store import StoredRecord
+from cronstable_daemon.engine.state import history_cache
+from cronstable_daemon.engine.state.rules.records import decode_runs, encode, encode_run
 from tests.unit.engine.state.world import Store, play
 
 STREAM = "runs/a"

@@ -4,8 +4,13 @@ import random
 
 import pytest
 
-from cronstable.engine.state.rules.late_rows import add_stored_at_if_late, cut_to_newest, has_newest, reaches_back
-from cronstable.engine.state.rules.records import decode, decode_runs, encode
+from cronstable_daemon.engine.state.rules.late_rows import (
+    add_stored_at_if_late,
+    cut_to_newest,
+    has_newest,
+    reaches_back,
+)
+from cronstable_daemon.engine.state.rules.records import decode, decode_runs, encode
 
 
 def store(ended, at):

@@ -8,9 +8,9 @@ from unittest.mock import Mock
 import anyio
 
 from cronstable.builtin.memory_state import Contents, MemoryStateStore
-from cronstable.engine.state.locks import Busy, Lock, StoreLeases
 from cronstable.model.lease import Grant, StoreUnavailable, Vacant
 from cronstable.testing.clock import VirtualClock, run_virtual
+from cronstable_daemon.engine.state.locks import Busy, Lock, StoreLeases
 
 TTL = 30.0
 

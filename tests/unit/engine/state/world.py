@@ -6,8 +6,6 @@ from typing import Any
 import anyio
 
 from cronstable.config.model import StateConfig
-from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.rules.records import WriteKind
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.state_store import (
@@ -21,6 +19,8 @@ from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost, SeededRng
 from cronstable.testing.memory import MemoryLease, MemoryLeaseStore
+from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.engine.state.rules.records import WriteKind
 
 RUNS, LOG = WriteKind.RUN_RECORD, WriteKind.LOG
 BACKEND = StateStoreBackend(name="planted", factory="none:none")

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from cronstable_builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
+from cronstable_daemon.builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
 
 NAME = re.compile(r"cronstable_\w+")
 SELECTOR = re.compile(r"(cronstable_\w+)\{([^}]*)\}")

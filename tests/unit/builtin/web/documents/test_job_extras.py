@@ -24,9 +24,9 @@ from cronstable.api import (
     SlotView,
 )
 from cronstable.cron.expression import Schedule
-from cronstable_builtin.web.documents.admission import add_retries
-from cronstable_builtin.web.documents.jobs import describe_job
-from cronstable_builtin.web.documents.runs import describe_run, describe_runs
+from cronstable_daemon.builtin.web.documents.admission import add_retries
+from cronstable_daemon.builtin.web.documents.jobs import describe_job
+from cronstable_daemon.builtin.web.documents.runs import describe_run, describe_runs
 
 KEY = RunKey("r1", "a", 60)
 USED = Resources(1.25, 0.5, 4096, rss=2048, cpu_percent=12.5, taken=3)

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.api import Instant, OpCount, Outcome, RunKey, RunRecord, StateStatus, StoreInfo, Topology
-from cronstable_builtin.web.documents.node_load import (
+from cronstable_daemon.builtin.web.documents.node_load import (
     Cgroup,
     LoadSample,
     compute_cpu_percent,

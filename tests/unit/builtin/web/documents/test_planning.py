@@ -18,7 +18,7 @@ from cronstable.api import (
     Verdict,
     parse_schedule,
 )
-from cronstable_builtin.web.documents import ical, planning
+from cronstable_daemon.builtin.web.documents import ical, planning
 
 pytestmark = pytest.mark.anyio
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable_builtin.web.documents.job_state import add_states
+from cronstable_daemon.builtin.web.documents.job_state import add_states
 
 DOUBT = {"to_repair": 2, "may_have_run": [{"node": None, "count": 2}]}
 INTERRUPTED = {"outcome": "unknown", "fail_reason": "interrupted: the node was lost"}

@@ -24,7 +24,7 @@ from cronstable.api import (
     StateStatus,
     Verdict,
 )
-from cronstable_builtin.web.endpoints import actions
+from cronstable_daemon.builtin.web.endpoints import actions
 
 pytestmark = pytest.mark.anyio
 

@@ -5,8 +5,8 @@ import pytest
 from click.testing import CliRunner
 
 from cronstable.api import Blocked, ClusterView, LastRun, LeaseView, Outcome, RunKey, RunRecord
-from cronstable_builtin.remote.history.runs import runs_command
-from cronstable_builtin.remote.list_status import status_command
+from cronstable_daemon.cli.remote.history.runs import runs_command
+from cronstable_daemon.cli.remote.list_status import status_command
 
 pytestmark = pytest.mark.anyio
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from cronstable.api import Drain, JobDifference, ResumeJobs, Undrain
-from cronstable_builtin.web.documents.conditions import describe_conditions
+from cronstable_daemon.builtin.web.documents.conditions import describe_conditions
 
 pytestmark = pytest.mark.anyio
 

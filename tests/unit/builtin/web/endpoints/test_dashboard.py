@@ -9,7 +9,7 @@ from urllib.parse import urljoin
 import pytest
 
 from cronstable.api import Reason
-from cronstable_builtin.web.endpoints.dashboard import FOLDER, MEDIA_TYPES, list_assets
+from cronstable_daemon.builtin.web.endpoints.dashboard import FOLDER, MEDIA_TYPES, list_assets
 
 pytestmark = pytest.mark.anyio
 

@@ -20,7 +20,7 @@ from cronstable.api import (
     Trigger,
     Verdict,
 )
-from cronstable_builtin.web.documents import fleet_decisions
+from cronstable_daemon.builtin.web.documents import fleet_decisions
 
 pytestmark = pytest.mark.anyio
 

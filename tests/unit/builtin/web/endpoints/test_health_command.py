@@ -5,7 +5,7 @@ import pytest
 from click.testing import CliRunner
 
 from cronstable.api import StateStatus
-from cronstable_builtin.remote.health import health_command
+from cronstable_daemon.cli.remote.health import health_command
 
 pytestmark = pytest.mark.anyio
 

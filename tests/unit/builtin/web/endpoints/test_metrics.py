@@ -37,10 +37,10 @@ from cronstable.api import (
     Topology,
     parse_expiry_times,
 )
-from cronstable.engine.state.rules.records import WriteKind
-from cronstable_builtin.web.documents import metric_families, metric_samples
-from cronstable_builtin.web.server.certificates import CertificateExpiryReader
-from cronstable_builtin.web.settings import Tls
+from cronstable_daemon.builtin.web.documents import metric_families, metric_samples
+from cronstable_daemon.builtin.web.server.certificates import CertificateExpiryReader
+from cronstable_daemon.builtin.web.settings import Tls
+from cronstable_daemon.engine.state.rules.records import WriteKind
 
 pytestmark = pytest.mark.anyio
 

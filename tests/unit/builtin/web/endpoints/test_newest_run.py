@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from cronstable.api import JobRuns, LastRun, LiveRun, Member, Outcome, RunKey, RunRecord
-from cronstable_builtin.web.documents.trends import describe_trends
-from cronstable_builtin.web.endpoints.run_lookup import _find_newest_row
+from cronstable_daemon.builtin.web.documents.trends import describe_trends
+from cronstable_daemon.builtin.web.endpoints.run_lookup import _find_newest_row
 
 MEMBERS = [Member("dead", "silent"), Member("b", "up")]
 SNAPSHOT = SimpleNamespace(node_name="b", state=None, cluster_runs=SimpleNamespace(list_members=lambda: MEMBERS))

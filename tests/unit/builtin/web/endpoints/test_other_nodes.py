@@ -20,10 +20,10 @@ from cronstable.api import (
     StoreInfo,
     Topology,
 )
-from cronstable_builtin.remote import overlap
-from cronstable_builtin.remote.cancel import cancel_command
-from cronstable_builtin.remote.list_status import status_command
-from cronstable_builtin.remote.run import run_command
+from cronstable_daemon.cli.remote import overlap
+from cronstable_daemon.cli.remote.cancel import cancel_command
+from cronstable_daemon.cli.remote.list_status import status_command
+from cronstable_daemon.cli.remote.run import run_command
 
 pytestmark = pytest.mark.anyio
 
@@ -56,7 +56,9 @@ class OtherNode:
 
 @pytest.fixture
 def invoke(host, port, monkeypatch):
-    monkeypatch.setattr("cronstable_builtin.web.endpoints.overlap.NEWS_DELAY", 0)  # The host's clock stands still.
+    monkeypatch.setattr(
+        "cronstable_daemon.builtin.web.endpoints.overlap.NEWS_DELAY", 0
+    )  # The host's clock stands still.
     host.set(cluster_runs=OtherNode(host), cluster_configured=True, election_configured=True)
 
     async def run(command, *arguments, answer=None):

@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable.api import DismissOccurrences, InvalidSettings, Refused, RerunOccurrence, StartRun
-from cronstable_builtin.web.settings import parse
+from cronstable_daemon.builtin.web.settings import parse
 
 pytestmark = pytest.mark.anyio
 

@@ -20,9 +20,9 @@ from cronstable.api import (
     WaitingAttempt,
 )
 from cronstable.model.decision import REASON_KINDS, ReasonKind
-from cronstable_builtin.remote.history.runs import runs_command
-from cronstable_builtin.remote.list_status import status_command
-from cronstable_builtin.remote.why import why_command
+from cronstable_daemon.cli.remote.history.runs import runs_command
+from cronstable_daemon.cli.remote.list_status import status_command
+from cronstable_daemon.cli.remote.why import why_command
 from tests.answer_schemas import close, make_validator
 
 pytestmark = pytest.mark.anyio

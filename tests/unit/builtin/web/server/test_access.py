@@ -8,9 +8,9 @@ import anyio.lowlevel
 import pytest
 
 from cronstable.api import Shutdown, StartRun
-from cronstable_builtin.web.server import app, context
-from cronstable_builtin.web.server.auth import AccessControl, Caller, is_cross_site
-from cronstable_builtin.web.settings import ALL_SCOPES, Token
+from cronstable_daemon.builtin.web.server import app, context
+from cronstable_daemon.builtin.web.server.auth import AccessControl, Caller, is_cross_site
+from cronstable_daemon.builtin.web.settings import ALL_SCOPES, Token
 
 pytestmark = pytest.mark.anyio
 

@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 
 import pytest
 
-from cronstable_builtin.web.server import connection
+from cronstable_daemon.builtin.web.server import connection
 
 pytestmark = [pytest.mark.anyio, pytest.mark.idle_time]
 

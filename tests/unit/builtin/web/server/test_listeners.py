@@ -20,7 +20,7 @@ import pytest
 import trustme
 
 from cronstable.api import Reloaded
-from cronstable_builtin.web.server import acceptor, app, connection, connection_limit, streams
+from cronstable_daemon.builtin.web.server import acceptor, app, connection, connection_limit, streams
 
 pytestmark = pytest.mark.anyio
 

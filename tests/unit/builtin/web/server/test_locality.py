@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from cronstable_builtin.web.server.auth import AccessControl
-from cronstable_builtin.web.settings import parse
+from cronstable_daemon.builtin.web.server.auth import AccessControl
+from cronstable_daemon.builtin.web.settings import parse
 
 pytestmark = pytest.mark.anyio
 

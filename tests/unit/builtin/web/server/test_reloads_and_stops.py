@@ -11,9 +11,9 @@ import pytest
 import trustme
 
 from cronstable.api import Decided, Decision, DecisionRecord, LiveRun, Reason, Reloaded, RunKey, Verdict
-from cronstable_builtin.web.server import context
-from cronstable_builtin.web.service import make
-from cronstable_builtin.web.settings import parse
+from cronstable_daemon.builtin.web.server import context
+from cronstable_daemon.builtin.web.service import make
+from cronstable_daemon.builtin.web.settings import parse
 
 pytestmark = pytest.mark.anyio
 

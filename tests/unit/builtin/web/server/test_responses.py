@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cronstable_builtin.web.server.responses import LAST_TIME, ApiError, parse_time
+from cronstable_daemon.builtin.web.server.responses import LAST_TIME, ApiError, parse_time
 
 
 def parse(text):

@@ -30,10 +30,10 @@ from cronstable.api import (
     RunStarted,
     Verdict,
 )
-from cronstable.engine.journal.capture import LineBatch
-from cronstable.engine.journal.recent_output import LINES_PER_RUN
-from cronstable_builtin.web.endpoints.output_tail import MAX_PENDING_BYTES, LineCache, OutputTail, Position
-from cronstable_builtin.web.server import connection_limit, event_log, streams
+from cronstable_daemon.builtin.web.endpoints.output_tail import MAX_PENDING_BYTES, LineCache, OutputTail, Position
+from cronstable_daemon.builtin.web.server import connection_limit, event_log, streams
+from cronstable_daemon.engine.journal.capture import LineBatch
+from cronstable_daemon.engine.journal.recent_output import LINES_PER_RUN
 
 pytestmark = pytest.mark.anyio
 

@@ -19,12 +19,14 @@ from hypothesis import strategies as st
 from msgspec import structs
 
 from cronstable.cron.expression import Schedule
-from cronstable.engine.claims.rules import known_jobs, sweep
-from cronstable.engine.claims.rules import log as claim_log
-from cronstable.engine.claims.rules import records as claim_records
-from cronstable.engine.claims.rules.log import is_open, may_spawn, return_claims, step
-from cronstable.engine.claims.rules.sweep import CatchUpRules, ClaimableJob, DueOccurrences, LocalChecks
-from cronstable.engine.claims.rules.types import (
+from cronstable.model.clock import Instant
+from cronstable.model.lease import Appended, Fenced, Full, Span, Taken, Unknown, Won
+from cronstable_daemon.engine.claims.rules import known_jobs, sweep
+from cronstable_daemon.engine.claims.rules import log as claim_log
+from cronstable_daemon.engine.claims.rules import records as claim_records
+from cronstable_daemon.engine.claims.rules.log import is_open, may_spawn, return_claims, step
+from cronstable_daemon.engine.claims.rules.sweep import CatchUpRules, ClaimableJob, DueOccurrences, LocalChecks
+from cronstable_daemon.engine.claims.rules.types import (
     CLAIMS_PER_APPEND,
     Alarm,
     Append,
@@ -52,8 +54,6 @@ from cronstable.engine.claims.rules.types import (
     TermEnded,
     TermPhase,
 )
-from cronstable.model.clock import Instant
-from cronstable.model.lease import Appended, Fenced, Full, Span, Taken, Unknown, Won
 
 WINDOW = 60.0
 TTL = 6.0

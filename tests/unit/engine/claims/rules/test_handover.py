@@ -2,8 +2,8 @@
 
 import itertools
 
-from cronstable.engine.claims.rules.handover import ACTIVE_NOTE_INTERVAL, NOTE_POLL_INTERVAL, Handover
-from cronstable.engine.claims.rules.handover_notes import HandoverNote, encode
+from cronstable_daemon.engine.claims.rules.handover import ACTIVE_NOTE_INTERVAL, NOTE_POLL_INTERVAL, Handover
+from cronstable_daemon.engine.claims.rules.handover_notes import HandoverNote, encode
 
 TTL = 15.0
 NOTE = encode(HandoverNote("other", "1", {"run": "job"}, ()))

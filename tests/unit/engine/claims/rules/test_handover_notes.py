@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.engine.claims.rules.handover import Handover
-from cronstable.engine.claims.rules.handover_notes import HandoverNote, decode, encode
+from cronstable_daemon.engine.claims.rules.handover import Handover
+from cronstable_daemon.engine.claims.rules.handover_notes import HandoverNote, decode, encode
 from tests.daemons import make_job
 
 TTL = 5.0

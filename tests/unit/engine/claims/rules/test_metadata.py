@@ -2,9 +2,9 @@
 
 import pytest
 
-from cronstable.engine.claims.rules import records
-from cronstable.engine.claims.rules.handover import Handover
-from cronstable.engine.claims.rules.metadata import (
+from cronstable_daemon.engine.claims.rules import records
+from cronstable_daemon.engine.claims.rules.handover import Handover
+from cronstable_daemon.engine.claims.rules.metadata import (
     ANNOUNCEMENTS,
     DONE,
     METADATA_BYTES_PER_NOTE,
@@ -12,8 +12,8 @@ from cronstable.engine.claims.rules.metadata import (
     OUTBOX_BYTES,
     LoggedOutbox,
 )
-from cronstable.engine.claims.rules.open_claims import describe_changes, keep_readable
-from cronstable.engine.claims.rules.types import CLAIMS_PER_APPEND, Head, KnownSince, Ledger, Record, SweepResult
+from cronstable_daemon.engine.claims.rules.open_claims import describe_changes, keep_readable
+from cronstable_daemon.engine.claims.rules.types import CLAIMS_PER_APPEND, Head, KnownSince, Ledger, Record, SweepResult
 
 TTL = 5.0
 VALUE = {"job": "backup"}

@@ -5,9 +5,9 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from cronstable.engine.claims.rules import open_claims, records
-from cronstable.engine.claims.rules.metadata import OUTBOX
-from cronstable.engine.claims.rules.types import (
+from cronstable_daemon.engine.claims.rules import open_claims, records
+from cronstable_daemon.engine.claims.rules.metadata import OUTBOX
+from cronstable_daemon.engine.claims.rules.types import (
     CLAIMS_PER_APPEND,
     Head,
     KnownSince,

@@ -5,14 +5,14 @@ from datetime import UTC
 from msgspec.structs import replace
 
 from cronstable.cron.expression import Schedule
-from cronstable.engine.claims.rules.handover import Handover
-from cronstable.engine.claims.rules.pending import PendingClaims
-from cronstable.engine.claims.rules.session import Session
-from cronstable.engine.claims.rules.types import Claim, Start, Term, TermPhase
 from cronstable.model.clock import Instant
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.policies import ClusterPolicy
+from cronstable_daemon.engine.claims.rules.handover import Handover
+from cronstable_daemon.engine.claims.rules.pending import PendingClaims
+from cronstable_daemon.engine.claims.rules.session import Session
+from cronstable_daemon.engine.claims.rules.types import Claim, Start, Term, TermPhase
 
 WINDOW = 60.0
 AT = 1_800_000_000

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.engine.claims.rules.records import DamagedRecordError, apply, decode, encode, find_lowest_needed
-from cronstable.engine.claims.rules.types import Head, KnownSince, Ledger, OccurrenceState, Record, Skip, Start
 from cronstable.model.decision import Reason
 from cronstable.model.lease import may_be_record
+from cronstable_daemon.engine.claims.rules.records import DamagedRecordError, apply, decode, encode, find_lowest_needed
+from cronstable_daemon.engine.claims.rules.types import Head, KnownSince, Ledger, OccurrenceState, Record, Skip, Start
 
 numbers = st.integers(0, 2**40)
 text = st.text(max_size=8)

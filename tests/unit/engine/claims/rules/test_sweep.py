@@ -4,8 +4,8 @@ from datetime import UTC
 from types import MappingProxyType
 
 from cronstable.cron.expression import Schedule
-from cronstable.engine.claims.rules.records import apply
-from cronstable.engine.claims.rules.sweep import (
+from cronstable_daemon.engine.claims.rules.records import apply
+from cronstable_daemon.engine.claims.rules.sweep import (
     CatchUpMode,
     CatchUpRules,
     ClaimableJob,
@@ -14,7 +14,7 @@ from cronstable.engine.claims.rules.sweep import (
     compute_auto_window,
     sweep,
 )
-from cronstable.engine.claims.rules.types import (
+from cronstable_daemon.engine.claims.rules.types import (
     Head,
     KnownSince,
     Ledger,

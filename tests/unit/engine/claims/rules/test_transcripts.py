@@ -23,9 +23,11 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.engine.claims.rules import records as claim_records
-from cronstable.engine.claims.rules.log import is_open, may_spawn, return_claims, step
-from cronstable.engine.claims.rules.types import (
+from cronstable.model.clock import Instant
+from cronstable.model.lease import Appended, Fenced, Full, Span, Taken, Unknown, Won
+from cronstable_daemon.engine.claims.rules import records as claim_records
+from cronstable_daemon.engine.claims.rules.log import is_open, may_spawn, return_claims, step
+from cronstable_daemon.engine.claims.rules.types import (
     Alarm,
     Append,
     AppendAnswered,
@@ -53,8 +55,6 @@ from cronstable.engine.claims.rules.types import (
     TermPhase,
     Trim,
 )
-from cronstable.model.clock import Instant
-from cronstable.model.lease import Appended, Fenced, Full, Span, Taken, Unknown, Won
 from tests.case_files import CASES
 
 SCENARIOS = sorted((CASES / "claims").glob("*.txt"))

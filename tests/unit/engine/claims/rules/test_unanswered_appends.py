@@ -1,7 +1,9 @@
 """Tests the resend rule of engine/claims/README.md when the log is full."""
 
-from cronstable.engine.claims.rules.log import LATE_WRITE_LIMIT, return_claims, step
-from cronstable.engine.claims.rules.types import (
+from cronstable.model.clock import Instant
+from cronstable.model.lease import Full, Span, Taken, Unknown, Won
+from cronstable_daemon.engine.claims.rules.log import LATE_WRITE_LIMIT, return_claims, step
+from cronstable_daemon.engine.claims.rules.types import (
     Append,
     AppendAnswered,
     ClaimState,
@@ -17,8 +19,6 @@ from cronstable.engine.claims.rules.types import (
     SweepResult,
     TermBegan,
 )
-from cronstable.model.clock import Instant
-from cronstable.model.lease import Full, Span, Taken, Unknown, Won
 
 NOON = 1_800_000_000.0
 DUE = SweepResult(starts=(Start("job", int(NOON) + 60, 0, late=False),))

@@ -3,12 +3,12 @@
 from itertools import permutations
 
 from cronstable.api import Outcome
-from cronstable.engine.claims.rules import records
-from cronstable.engine.claims.rules.metadata import is_set_aside
-from cronstable.engine.claims.rules.results import OccurrenceResult, ResultTracker
-from cronstable.engine.claims.rules.types import Head, KnownSince, Ledger, Record, RunChanges, Start
-from cronstable.engine.claims.rules.waits import WaitTracker
 from cronstable.model.admission import WAIT_BYTES
+from cronstable_daemon.engine.claims.rules import records
+from cronstable_daemon.engine.claims.rules.metadata import is_set_aside
+from cronstable_daemon.engine.claims.rules.results import OccurrenceResult, ResultTracker
+from cronstable_daemon.engine.claims.rules.types import Head, KnownSince, Ledger, Record, RunChanges, Start
+from cronstable_daemon.engine.claims.rules.waits import WaitTracker
 
 
 def append(ledger, *, starts=(), metadata=(), floor=0):

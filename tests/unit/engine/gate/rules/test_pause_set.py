@@ -3,15 +3,22 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from cronstable.engine.gate.rules.pause_set import KEPT_FOR, PAUSE_SET_BYTES, PauseSet, applies_to, measure, merge
-from cronstable.engine.gate.rules.pauses import (
+from cronstable_daemon.engine.gate.rules.pause_set import (
+    KEPT_FOR,
+    PAUSE_SET_BYTES,
+    PauseSet,
+    applies_to,
+    measure,
+    merge,
+)
+from cronstable_daemon.engine.gate.rules.pauses import (
     ALL_JOBS_LAYER,
     PROTECTED_MARK,
     PauseChange,
     PauseInterval,
     make_change_id,
 )
-from cronstable.engine.gate.rules.protection import apply_protection
+from cronstable_daemon.engine.gate.rules.protection import apply_protection
 
 
 def make_change(order, job, until=None):

@@ -2,7 +2,7 @@ import math
 
 import pytest
 
-from cronstable.engine.gate.rules.pauses import (
+from cronstable_daemon.engine.gate.rules.pauses import (
     ALL_JOBS_LAYER,
     PauseChange,
     PauseInterval,
@@ -11,7 +11,7 @@ from cronstable.engine.gate.rules.pauses import (
     encode_change,
     make_change_id,
 )
-from cronstable.engine.gate.rules.protection import apply_protection
+from cronstable_daemon.engine.gate.rules.protection import apply_protection
 
 SENDERS = {
     "name": {"names": ("job",)},

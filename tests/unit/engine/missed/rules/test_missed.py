@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.cron.expression import Schedule
-from cronstable.engine.gate.rules.pauses import (
+from cronstable.model.job import Job, JobOptions
+from cronstable_daemon.engine.gate.rules.pauses import (
     PauseChange,
     PauseInterval,
     apply_change,
@@ -17,7 +18,7 @@ from cronstable.engine.gate.rules.pauses import (
     find_pause_start,
     replay,
 )
-from cronstable.engine.missed.rules.missed import (
+from cronstable_daemon.engine.missed.rules.missed import (
     MAX_CATCH_UP_RUNS,
     Checkpoint,
     MissedPolicy,
@@ -28,8 +29,7 @@ from cronstable.engine.missed.rules.missed import (
     list_superseded,
     plan_gap,
 )
-from cronstable.engine.occurrences.ranges import KnownOccurrences, Stretch, TimeRange, subtract
-from cronstable.model.job import Job, JobOptions
+from cronstable_daemon.engine.occurrences.ranges import KnownOccurrences, Stretch, TimeRange, subtract
 
 NOON = 1_800_000_000 - 1_800_000_000 % 86_400 + 12 * 3600
 ONCE, ALL = MissedPolicy(OnMissed.RUN_ONCE), MissedPolicy(OnMissed.RUN_ALL)

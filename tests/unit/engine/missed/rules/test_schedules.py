@@ -11,8 +11,8 @@ from msgspec import convert, to_builtins
 from cronstable.config.zones import find_zone
 from cronstable.cron.exclusions import Exclusion, NamedCalendar
 from cronstable.cron.forms import parse_schedule
-from cronstable.engine.missed.rules.schedules import ScheduleRecord
-from cronstable.engine.occurrences.ranges import TimeRange
+from cronstable_daemon.engine.missed.rules.schedules import ScheduleRecord
+from cronstable_daemon.engine.occurrences.ranges import TimeRange
 from tests.daemons import DUE, make_job
 
 DAY = 86_400

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.engine.recovery.rules.heartbeats import HeartbeatTracker
+from cronstable_daemon.engine.recovery.rules.heartbeats import HeartbeatTracker
 
 
 @pytest.mark.parametrize(

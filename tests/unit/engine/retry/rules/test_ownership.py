@@ -13,7 +13,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cronstable.engine.retry.rules.decisions import (
+from cronstable.model.policies import RetryPolicy
+from cronstable.model.runs import Trigger
+from cronstable_daemon.engine.retry.rules.decisions import (
     TAKEOVER_GRACE,
     JobFacts,
     Leave,
@@ -22,7 +24,7 @@ from cronstable.engine.retry.rules.decisions import (
     decide_at_startup,
     decide_in_scan,
 )
-from cronstable.engine.retry.rules.ownership import (
+from cronstable_daemon.engine.retry.rules.ownership import (
     LOCK_TTL,
     REQUEST_TIMEOUT,
     ChangeResult,
@@ -42,7 +44,7 @@ from cronstable.engine.retry.rules.ownership import (
     launch_without_lock,
     take_over,
 )
-from cronstable.engine.retry.rules.records import (
+from cronstable_daemon.engine.retry.rules.records import (
     FailedRun,
     Handoff,
     Pending,
@@ -52,8 +54,6 @@ from cronstable.engine.retry.rules.records import (
     SettleReason,
     list_open,
 )
-from cronstable.model.policies import RetryPolicy
-from cronstable.model.runs import Trigger
 
 START = 1_800_000_000.0
 LAST = 3

@@ -6,7 +6,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.election.rules.gate import has_job_moved
-from cronstable.engine.retry.rules.sequence import (
+from cronstable.model.cluster_view import SPREAD, ClusterView
+from cronstable.model.policies import RetryPolicy, read_retry_policy
+from cronstable.model.runs import RunKey, Trigger
+from cronstable_daemon.engine.retry.rules.sequence import (
     Abandon,
     Action,
     Admitted,
@@ -29,9 +32,6 @@ from cronstable.engine.retry.rules.sequence import (
     Succeeded,
     step,
 )
-from cronstable.model.cluster_view import SPREAD, ClusterView
-from cronstable.model.policies import RetryPolicy, read_retry_policy
-from cronstable.model.runs import RunKey, Trigger
 from tests.case_files import CASES
 
 THREE = RetryPolicy(maximum=3, initial=2.0, longest=300.0, multiplier=2.0)

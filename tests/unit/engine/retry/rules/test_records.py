@@ -7,7 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from cronstable.engine.retry.rules.decisions import (
+from cronstable.model.policies import RetryPolicy
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable_daemon.engine.retry.rules.decisions import (
     RECHECK_DELAY,
     TAKEOVER_GRACE,
     JobFacts,
@@ -18,8 +20,8 @@ from cronstable.engine.retry.rules.decisions import (
     decide_at_startup,
     decide_in_scan,
 )
-from cronstable.engine.retry.rules.entry_format import decode_entry, encode_entry
-from cronstable.engine.retry.rules.records import (
+from cronstable_daemon.engine.retry.rules.entry_format import decode_entry, encode_entry
+from cronstable_daemon.engine.retry.rules.records import (
     FailedRun,
     Handoff,
     Pending,
@@ -33,9 +35,7 @@ from cronstable.engine.retry.rules.records import (
     list_open,
     round_to_microseconds,
 )
-from cronstable.engine.retry.rules.trimming import plan_trim
-from cronstable.model.policies import RetryPolicy
-from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable_daemon.engine.retry.rules.trimming import plan_trim
 
 NOW = 1_800_000_000.0
 PLACE = PlannedAttempt(2, "run0", int(NOW) - 100, "digest", NOW + 5, NOW - 5)

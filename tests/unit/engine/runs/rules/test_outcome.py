@@ -2,9 +2,9 @@
 
 import pytest
 
-from cronstable.engine.runs.rules.outcome import describe_timeout, find_fail_reason
 from cronstable.model.job import JobOptions
 from cronstable.model.policies import FailsWhen
+from cronstable_daemon.engine.runs.rules.outcome import describe_timeout, find_fail_reason
 
 DEFAULT = FailsWhen()
 NOTHING = FailsWhen(produces_stdout=False, produces_stderr=False, nonzero_return=False)

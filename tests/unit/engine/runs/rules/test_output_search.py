@@ -5,8 +5,8 @@ import tracemalloc
 
 import pytest
 
-from cronstable.engine.runs.rules.output_search import OutputSearch
 from cronstable.model.redaction import Mask
+from cronstable_daemon.engine.runs.rules.output_search import OutputSearch
 
 SECRET = "hunter2-ERROR-hunter2"
 

@@ -2,7 +2,9 @@
 
 import pytest
 
-from cronstable.engine.runs.rules.overlap import (
+from cronstable.model.policies import ConcurrencyPolicy
+from cronstable.model.runs import LiveRun, RunKey
+from cronstable_daemon.engine.runs.rules.overlap import (
     Enqueue,
     QueueFull,
     Replace,
@@ -10,8 +12,6 @@ from cronstable.engine.runs.rules.overlap import (
     StartAlongside,
     decide_overlap,
 )
-from cronstable.model.policies import ConcurrencyPolicy
-from cronstable.model.runs import LiveRun, RunKey
 
 OLD = LiveRun(RunKey("old", "j", 60), 10, 60.0)
 NEW = LiveRun(RunKey("new", "j", 120), 11, 120.0)

@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from cronstable.engine.schedule.rules.reboot import (
+from cronstable.model.clock import Instant
+from cronstable_daemon.engine.schedule.rules.reboot import (
     Boot,
     Marker,
     RebootDecision,
@@ -13,7 +14,6 @@ from cronstable.engine.schedule.rules.reboot import (
     parse_boot_id,
     parse_init_start,
 )
-from cronstable.model.clock import Instant
 
 BOOT = Boot("b1", 700)
 MARK = Marker("node-a", BOOT, "digest", 5.0)

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from cronstable.engine.state.rules.earlier_versions import add_earlier_versions
+from cronstable_daemon.engine.state.rules.earlier_versions import add_earlier_versions
 from tests.daemons import make_job
 from tests.unit.engine.state.rules.test_versions import load
 

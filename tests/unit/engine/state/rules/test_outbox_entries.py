@@ -5,8 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from cronstable.engine.claims.rules.metadata import OUTBOX, measure
-from cronstable.engine.state.rules.result_entries import (
+from cronstable.model.open_run import OpenRun
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable_daemon.engine.claims.rules.metadata import OUTBOX, measure
+from cronstable_daemon.engine.state.rules.result_entries import (
     ALERT,
     ROW,
     identify,
@@ -15,8 +17,6 @@ from cronstable.engine.state.rules.result_entries import (
     pack,
     unpack,
 )
-from cronstable.model.open_run import OpenRun
-from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 
 KEY = RunKey("0123456789abcdef", "backup", 1_800_000_000)
 SUCCESS = RunRecord(KEY, Outcome.SUCCESS, 0, 1_800_000_000.012345, 1_800_000_001.1234567, 1.111111, node="a")

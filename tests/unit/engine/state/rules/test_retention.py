@@ -4,8 +4,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from cronstable.engine.state.rules.records import make_stream_name
-from cronstable.engine.state.rules.retention import (
+from cronstable.model.job import Json
+from cronstable_daemon.engine.state.rules.records import make_stream_name
+from cronstable_daemon.engine.state.rules.retention import (
     MANIFEST_INTERVAL,
     MAX_MANIFEST_GAP,
     Manifest,
@@ -16,7 +17,6 @@ from cronstable.engine.state.rules.retention import (
     find_latest_time,
     group_by_former_node,
 )
-from cronstable.model.job import Json
 
 DAY = 86_400.0
 GRACE = 7 * DAY

@@ -8,7 +8,9 @@ from typing import Any
 import pytest
 
 from cronstable.election.rules.lease_state import ObservedRecord
-from cronstable.engine.state.rules.slots import (
+from cronstable.model.clock import Instant
+from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
+from cronstable_daemon.engine.state.rules.slots import (
     Acquired,
     AcquireSlot,
     Adopt,
@@ -31,8 +33,6 @@ from cronstable.engine.state.rules.slots import (
     find_canceller,
     remove_run,
 )
-from cronstable.model.clock import Instant
-from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
 
 TTL = 30.0
 WALL = 1_800_000_000.0

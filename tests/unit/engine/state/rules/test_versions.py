@@ -7,8 +7,11 @@ from msgspec import convert, to_builtins
 
 from cronstable.api import Outcome, RunKey, RunRecord
 from cronstable.config.zones import find_zone
-from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, decode, encode
-from cronstable.engine.state.rules.versions import (
+from cronstable.model.admission import AppliedRule, RuleScope
+from cronstable.model.job_names import JobNames
+from cronstable.model.job_rules import JobRules
+from cronstable_daemon.engine.state.rules.records import MAX_RECORD_BYTES, decode, encode
+from cronstable_daemon.engine.state.rules.versions import (
     KEPT_SECONDS,
     MAX_FORMER_VERSIONS,
     StoredVersions,
@@ -17,9 +20,6 @@ from cronstable.engine.state.rules.versions import (
     describe_jobs,
     list_name_uses,
 )
-from cronstable.model.admission import AppliedRule, RuleScope
-from cronstable.model.job_names import JobNames
-from cronstable.model.job_rules import JobRules
 from tests.daemons import make_job
 
 

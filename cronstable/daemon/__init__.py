@@ -1,1 +1,0 @@
-"""Assembles the core and the features into a daemon, and runs it. Start at ``assembly.py``."""

@@ -1,0 +1,77 @@
+"""The endpoints that return job definitions with their secrets masked."""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from aiohttp import web
+
+from cronstable.api import HostSnapshot, Job, NamedCalendar, define_calendars, definitions, seal, sealing_key
+from cronstable_daemon.builtin.answers.jobs import DefinitionJson, DefinitionsJson
+from cronstable_daemon.builtin.web.documents.encoding import dumps_with
+from cronstable_daemon.builtin.web.server.context import ApiContext
+from cronstable_daemon.builtin.web.server.responses import respond_encoded
+from cronstable_daemon.builtin.web.server.routes import get
+from cronstable_daemon.builtin.web.settings import CONTROL
+
+RENDER_TIMEOUT: Final = 30.0
+"""Seconds allowed for rendering, enough for 10,000 definitions on a busy machine."""
+NONCE_BYTES: Final = 16
+
+
+class DefinitionEndpoints:
+    """Handlers that return job definitions.
+
+    A token with the ``control`` scope also gets a seal (an HMAC) of the masked values, to compare them with a local
+    configuration. Only a holder of that token can guess a short value from its seal.
+    """
+
+    def __init__(self, context: ApiContext) -> None:
+        self._context = context
+
+    @get("/definitions", "List the definitions of all jobs, without secrets", DefinitionsJson)
+    async def _get_all(self, request: web.Request) -> web.Response:
+        snapshot = self._context.host.snapshot()
+        # This can take seconds. A separate thread lane keeps it from delaying other requests.
+        return await self._respond(request, snapshot, snapshot.jobs.values(), snapshot.calendars, lane="definitions")
+
+    @get("/jobs/{name}/definition", "Get the definition of a job, without secrets", DefinitionsJson, 404)
+    async def _get_one(self, request: web.Request) -> web.Response:
+        snapshot, job = self._context.find_job(request)
+        return await self._respond(request, snapshot, (job,), job.schedule.calendars, lane="web")
+
+    async def _respond(
+        self,
+        request: web.Request,
+        snapshot: HostSnapshot,
+        jobs: Iterable[Job],
+        calendars: Iterable[NamedCalendar],
+        *,
+        lane: str,
+    ) -> web.Response:
+        caller = self._context.identify_caller(request)
+        gets_seals = caller.authenticated and CONTROL in caller.scopes
+        nonce = self._context.host.ids.token(NONCE_BYTES) if gets_seals else None
+        key = None if nonce is None else sealing_key(caller.secret, nonce)
+        head = DefinitionsJson(node_name=snapshot.node_name, job_set_id=snapshot.job_set_id, nonce=nonce, jobs=[])
+        if caller.jobs:
+            head["limited_to"] = [*caller.jobs]
+        body = await self._context.host.threads.run(
+            lambda: _encode_definitions(head, jobs, calendars, key), timeout=RENDER_TIMEOUT, lane=lane
+        )
+        return respond_encoded(body)
+
+
+def _encode_definitions(
+    head: DefinitionsJson, jobs: Iterable[Job], calendars: Iterable[NamedCalendar], key: bytes | None
+) -> bytes:
+    if dates := define_calendars(calendars):
+        head = {**head, "calendars": dates}
+    return dumps_with(head, "jobs", _describe_jobs(jobs, key))
+
+
+def _describe_jobs(jobs: Iterable[Job], key: bytes | None) -> Iterator[DefinitionJson]:
+    for job, definition in definitions(jobs):
+        hidden = {
+            name: None if key is None else seal(key, job.name, name, value) for name, value in definition.hidden.items()
+        }
+        yield {"name": job.name, "source": job.source, "keys": {**definition.keys}, "hidden": hidden}

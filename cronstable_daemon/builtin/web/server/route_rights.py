@@ -1,0 +1,50 @@
+"""What a caller needs for each route.
+
+A GET needs ``view`` unless it is listed here, because it may show a command or output. Any other method changes
+something. So a new route is closed to a caller who may only read the state.
+"""
+
+from typing import Final
+
+from aiohttp import web
+
+from cronstable_daemon.builtin.web.server.auth import SAFE_METHODS
+from cronstable_daemon.builtin.web.settings import CONTROL, START, STATE, VIEW
+
+STATE_AS_IS: Final = frozenset(
+    {
+        *("/version", "/job-set-id", "/openapi.json", "/metrics", "/status", "/activity", "/node", "/node/history"),
+        *("/calendar.ics", "/jobs/{name}/calendar.ics"),
+        *("/jobs", "/events"),  # These two call ``hide_details`` for each entry, because they are cached or endless.
+    }
+)
+"""Paths that show the state, and whose handlers give each caller only what it may see."""
+STATE_WITH_DETAILS: Final = frozenset(
+    {
+        *("/summary", "/runs", "/audit", "/audit/to-repair", "/state", "/drain/status"),
+        *("/cluster", "/members", "/fleet", "/handover", "/leadership"),
+        *(f"/jobs/{{name}}{end}" for end in ("", "/runs", "/decisions", "/resources", "/trends")),
+        *(f"/schedule/{end}" for end in ("preview", "pressure", "starts", "suggest", "why")),
+    }
+)
+"""Paths that show the state in JSON. It passes through ``hide_details`` for a caller without ``view``."""
+
+TOKEN_NEEDED: Final = frozenset({"/shutdown"})
+"""Paths that always need a token. They are refused if no token is configured."""
+ALL_JOBS_NEEDED: Final = frozenset(
+    {"/metrics", "/state/documents", "/state/records", "/drain", "/drain/status", "/undrain", "/shutdown"}
+)
+"""Paths that a token with ``jobs`` may not use."""
+
+
+def choose_scope(request: web.Request, path: str) -> str | None:
+    """Return the scope that a request needs, or None if any will do. ``path`` is empty if no route matches."""
+    if request.method not in SAFE_METHODS:
+        is_plain_start = path == "/jobs/{name}/start" and request.query.get("force") != "true"
+        return START if is_plain_start else CONTROL
+    if path == "/whoami":
+        return None
+    if path in STATE_AS_IS or path in STATE_WITH_DETAILS:
+        return STATE
+    has_no_content = not path or request.method == "OPTIONS"
+    return STATE if has_no_content else VIEW

@@ -1,0 +1,251 @@
+"""``cronstable switch``, which takes the imported lines out of cron, and puts them back."""
+
+import os
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final, NoReturn
+
+import click
+from msgspec import structs
+
+from cronstable.config import Config
+from cronstable.model.finding import Severity
+from cronstable.model.job import Job
+from cronstable.model.printable import format_count, format_names
+from cronstable.system.text_files import MAX_CONFIG_BYTES
+from cronstable_daemon.cli.crontab_import.report import say
+from cronstable_daemon.cli.crontab_import.rewrite import Edit, apply_edits
+from cronstable_daemon.cli.loading import load_once, print_findings
+from cronstable_daemon.cli.registry import DEFAULT_CONFIG
+from cronstable_daemon.cli.service_user import explain_refused_users, find_service_user
+from cronstable_daemon.system_cron import marks
+from cronstable_daemon.system_cron.duplicates import find_duplicates
+from cronstable_daemon.system_cron.machine import Machine
+from cronstable_daemon.system_cron.marks import MARK
+
+_NAMED_JOBS: Final = 20
+_FOR_PRINTED_FILE: Final = (
+    "if you have imported without --into, delete that file first, unless it has lines that begin with `# leave:`; "
+    "those do the switch: sed -n 's/^# leave: //p' FILE | sh -e"
+)
+_CONFIG_OPTION: Final = click.option(
+    "-c", "--config", "path", default=DEFAULT_CONFIG, metavar="PATH", help="The service's configuration."
+)
+
+
+@click.group("switch")
+def switch_command() -> None:
+    """Move the imported lines out of cron, or back.
+
+    \b
+    cronstable switch from-cron
+    cronstable switch to-cron
+    """
+
+
+@switch_command.command("from-cron")
+@_CONFIG_OPTION
+@click.pass_context
+def from_cron_command(context: click.Context, path: str) -> None:
+    """Take the imported lines out of cron. They become comments, so start the service afterwards.
+
+    \b
+    cronstable switch from-cron && systemctl enable --now cronstable
+
+    A line leaves cron only if the configuration has its job from `import crontab --all --into`. Nothing changes if the
+    configuration has an error, if a crontab has been edited since the import, or if one cannot be written.
+    """
+    machine = context.find_object(Machine) or Machine()  # A test passes its own.
+    config = _load(path)
+    machine = machine.named_as_in(config.jobs)
+    jobs = [job for job in config.jobs if _is_imported(job, machine.host)]
+    if not jobs:
+        problem = f"{path} has no job that was imported on {machine.host}; run `import crontab --all --into {path}`"
+        _refuse([problem, _FOR_PRINTED_FILE])
+    crontabs = _read_crontabs(machine, jobs)
+    leaving = _find_active_lines(crontabs, jobs)
+    problems = [*_check_service(machine), *_check_files(crontabs, jobs), *_check_jobs(config, machine, leaving)]
+    if problems:
+        _refuse(problems)
+    edits = []
+    for crontab, numbers in leaving.items():
+        lines = crontabs[crontab]
+        marked = marks.add_marks(lines, numbers)
+        edits.append(Edit(machine.root + crontab, marks.encode_lines(lines), marks.encode_lines(marked)))
+    try:
+        apply_edits(edits)
+    except OSError as error:
+        _refuse([f"{error.filename} cannot be replaced: {error.strerror}"])
+    count = sum(map(len, leaving.values()))
+    if count:
+        click.echo(
+            f"Took {format_count(count, 'line')} out of cron. The imported jobs run only while the service does."
+        )
+    else:
+        click.echo("The imported lines have already left cron.")
+
+
+def _refuse(problems: Sequence[str]) -> NoReturn:
+    for problem in problems:
+        say(problem)
+    raise click.ClickException("no crontab was changed")
+
+
+def _load(path: str) -> Config:
+    result = load_once(path)
+    if result.config is None:
+        # The advisories would bury the errors. Before the switch, each crontab has one.
+        errors = tuple(each for each in result.findings if each.severity is Severity.ERROR)
+        print_findings(structs.replace(result, findings=errors), "text")
+        remedy = "correct them" if os.geteuid() == 0 else "repeat the command with sudo"
+        _refuse([f"{path} has errors; {remedy}"])
+    return result.config
+
+
+def _is_imported(job: Job, host: str) -> bool:
+    origin = job.options.imported_from
+    return origin.get("host") == host and {"crontab", "lineChecksum"} <= origin.keys()
+
+
+def _get_line(job: Job) -> tuple[str, str]:
+    """Return the crontab of an imported job, and the checksum of its line."""
+    origin = job.options.imported_from
+    return origin["crontab"], origin["lineChecksum"]
+
+
+def _read_crontabs(machine: Machine, jobs: Sequence[Job]) -> dict[str, list[str]]:
+    """Return the lines of each job's crontab. One that is gone has none."""
+    crontabs: dict[str, list[str]] = {_get_line(job)[0]: [] for job in jobs}
+    try:
+        for path, _ in machine.list_paths():
+            if path in crontabs:
+                crontabs[path] = machine.read_lines(path, MAX_CONFIG_BYTES)
+    except OSError as error:
+        _refuse([f"{error.filename} cannot be read: {error.strerror}"])
+    return crontabs
+
+
+def _find_active_lines(crontabs: dict[str, list[str]], jobs: Sequence[Job]) -> dict[str, dict[int, Job]]:
+    """Return the job of each line that cron still runs, by crontab and number."""
+    by_line = {_get_line(job): job for job in jobs}
+    active = defaultdict[str, dict[int, Job]](dict)
+    for path, lines in crontabs.items():
+        for number, line in enumerate(lines, start=1):
+            if not line.startswith(MARK) and (job := by_line.get((path, marks.hash_line(line)))):
+                active[path][number] = job
+    return dict(active)
+
+
+def _check_service(machine: Machine) -> Iterator[str]:
+    # Only root can read the imported files. A machine without the unit starts the daemon in its own way.
+    if refusal := explain_refused_users(find_service_user(machine.root) or "root", ["root"]):
+        yield refusal
+
+
+def _check_files(crontabs: dict[str, list[str]], jobs: Sequence[Job]) -> Iterator[str]:
+    """Name each file whose jobs may no longer be what their crontab says."""
+    checksums = {path: marks.hash_content(lines) for path, lines in crontabs.items()}
+    groups = defaultdict[tuple[str, str], list[Job]](list)
+    for job in jobs:
+        groups[job.source.rpartition(":")[0], _get_line(job)[0]].append(job)
+    for (file, path), own in groups.items():
+        expected = {job.options.imported_from.get("crontabChecksum", checksums[path]) for job in own}
+        if expected == {checksums[path]}:
+            continue
+        wanted = {_get_line(job)[1] for job in own}
+        lines = [line for line in crontabs[path] if marks.hash_line(line) in wanted]
+        if any(line.startswith(MARK) for line in lines):
+            continue  # These jobs have left cron before, and a new import would pass over their lines.
+        if not lines:
+            yield (
+                f"{path} no longer has the lines of {file}; delete that file's `crontabChecksum` to keep its jobs, "
+                "or delete the file to drop them"
+            )
+        else:
+            yield (
+                f"{path} has changed since the import; delete {file} and import again, "
+                "or delete its `crontabChecksum` to keep its jobs as they are"
+            )
+
+
+def _check_jobs(config: Config, machine: Machine, leaving: dict[str, dict[int, Job]]) -> Iterator[str]:
+    """Name each line that would run neither under cron nor in the daemon, or in both."""
+    node = machine.host if config.cluster is None else config.cluster.node_name
+    running = [job for job in config.jobs if job.options.enabled and job.options.runs_on(node)]
+    spare = Counter(_get_line(job) for job in running if _is_imported(job, machine.host))
+    for path, lines in leaving.items():
+        for number, job in lines.items():
+            spare[_get_line(job)] -= 1
+            if spare[_get_line(job)] < 0:
+                remedy = f"enable {job.name} at {job.source}, or delete that job to leave the line with cron"
+                yield f"{path}:{number}: no job would run this line here; {remedy}"
+    for each in find_duplicates(running, machine, machine.host):
+        if each.number not in leaving.get(each.crontab, {}):
+            remedy = f"remove the line, or the job at {each.job.source}"
+            yield f"{each.crontab}:{each.number}: cron would go on to run the command of {each.job.name}; {remedy}"
+
+
+@switch_command.command("to-cron")
+@_CONFIG_OPTION
+@click.pass_context
+def to_cron_command(context: click.Context, path: str) -> int:
+    """Put all imported lines back into cron. Stop and disable the service first.
+
+    \b
+    cronstable switch to-cron
+
+    This also works if the configuration is broken. A line that a tool has written back is not added a second time.
+    The command names each imported job that has no line in cron afterwards, and then exits with 1.
+    """
+    machine = context.find_object(Machine) or Machine()
+    try:
+        crontabs = [crontab for crontab, _ in machine.list_paths()]
+    except OSError as error:
+        _refuse([f"{error.filename} cannot be read: {error.strerror}; repeat the command with sudo"])
+    count = 0
+    has_error = False
+    # The service has stopped, so one file that cannot be written must not keep the others from cron.
+    for crontab in crontabs:
+        try:
+            count += _put_back(machine, crontab)
+        except OSError as error:
+            say(f"{crontab} was not changed: {error.strerror}; correct that, and repeat the command")
+            has_error = True
+    click.echo(f"Put {format_count(count, 'line')} back into cron.")
+    config = load_once(path, offline=True).config
+    if config is None:
+        say(f"warning: {path} cannot be loaded, so check yourself that cron has a line for each of its jobs")
+    else:
+        for message in _describe_jobs_without_lines(machine.named_as_in(config.jobs), config):
+            say(message)
+            has_error = True
+    return 1 if has_error else 0
+
+
+def _describe_jobs_without_lines(machine: Machine, config: Config) -> Iterator[str]:
+    """Name the imported jobs that cron does not run. A deployment or a user may have removed their marked lines."""
+    enabled = (job for job in config.jobs if job.options.enabled)
+    jobs = [job for job in enabled if job.options.imported_from.get("host") == machine.host]
+    # Equal lines have the same checksum, and are all found as one of their jobs.
+    in_cron = [each.job.options.imported_from for each in find_duplicates(jobs, machine, machine.host)]
+    found = {(origin["crontab"], origin["lineChecksum"]) for origin in in_cron}
+    by_file = defaultdict[str, list[str]](list)
+    for job in jobs:
+        if not _is_imported(job, machine.host) or _get_line(job) not in found:
+            by_file[job.source.rpartition(":")[0]].append(job.name)
+    for file, names in by_file.items():
+        yield f"cron has no line for {format_names(names, _NAMED_JOBS)}; copy each from {file} into its crontab"
+
+
+def _put_back(machine: Machine, path: str) -> int:
+    """Remove the marks of one crontab. Return the number of lines that cron gains."""
+    lines = machine.read_lines(path, MAX_CONFIG_BYTES)
+    marked = sum(line.startswith(MARK) for line in lines)
+    if not marked:
+        return 0
+    restored = marks.remove_marks(lines)
+    apply_edits([Edit(machine.root + path, marks.encode_lines(lines), marks.encode_lines(restored))])
+    dropped = len(lines) - len(restored)
+    if dropped:
+        say(f"{path}: it already has {format_count(dropped, 'imported line')} again, which it keeps only once")
+    return marked - dropped

@@ -1,0 +1,156 @@
+"""``cronstable next``, which lists the next occurrences of an expression or a job.
+
+A built-in plugin replaces this command with one that can also ask a node. Both call ``show_next``.
+"""
+
+import json
+import re
+from collections.abc import Callable
+from datetime import UTC, tzinfo
+from functools import partial
+from itertools import islice
+from typing import Final
+
+import click
+from msgspec import Struct
+
+from cronstable.cron.describe import describe
+from cronstable.cron.expression import Schedule, ScheduleError
+from cronstable.cron.lint import get_zone_name
+from cronstable_daemon.cli.job_names import suggest_job
+from cronstable_daemon.cli.required_config import list_time_gaps, refuse_gaps, require_config
+from cronstable_daemon.cli.schedule_tools import (
+    Fire,
+    check_quoting,
+    describe_job_schedule,
+    describe_waits,
+    format_error,
+    format_rfc3339,
+    iterate_times,
+    localize_times,
+    parse_argument,
+    parse_start,
+    parse_zone,
+    print_fires,
+    read_clock,
+    warn_of_unnamed_hash,
+)
+
+
+class Preview(Struct, frozen=True):
+    """The heading and occurrences to print. ``resolved`` is the schedule on one line."""
+
+    title: str
+    fires: list[Fire]
+    resolved: str
+
+
+class OccurrenceQuery(Struct, frozen=True):
+    """A request for ``count`` occurrences. ``after`` defaults to now, and ``display_zone`` to the schedule's zone."""
+
+    count: int
+    after: str | None
+    display_zone: tzinfo | None
+
+
+type JobLookup = Callable[[str, OccurrenceQuery, str], Preview]
+"""Previews the job with the given name. The last argument ends the message if no job has a similar name."""
+
+count_option: Final = click.option(
+    "-n", "count", type=click.IntRange(1, 10_000), default=10, show_default=True, help="Times to list."
+)
+start_option: Final = click.option(
+    "--from", "start", metavar="T", help="Start after this time, in the schedule's zone (default: now)."
+)
+zone_option: Final = click.option(
+    "--tz", "zone", metavar="ZONE", help="The zone of the expression; for a job, the zone to show."
+)
+json_option: Final = click.option("--json", "as_json", is_flag=True, help="Print a JSON list of RFC 3339 times in UTC.")
+
+
+@click.command("next")
+@click.argument("what", metavar="EXPRESSION|JOB", nargs=-1, required=True)
+@count_option
+@start_option
+@zone_option
+@click.option("-c", "--config", metavar="PATH", help="Look up JOB in this configuration.")
+@json_option
+@click.pass_context
+def next_command(
+    context: click.Context,
+    what: tuple[str, ...],
+    count: int,
+    start: str | None,
+    zone: str | None,
+    config: str | None,
+    as_json: bool,
+) -> None:
+    """List the next times that an expression or a job is due.
+
+    \b
+    cronstable next '30 2 * * *' --tz Europe/Berlin
+    cronstable next nightly-backup -c cronstable.yaml
+
+    An argument that is not a schedule is a job name. The job is looked up in the configuration given with -c.
+
+    Exit code: 0 even if there are no occurrences, 1 if an argument is invalid, 2 for wrong usage.
+    """
+    look_up = None if config is None else partial(preview_from_config, context, config)
+    show_next(context, what, look_up, count=count, start=start, zone=zone, as_json=as_json)
+
+
+def show_next(
+    context: click.Context,
+    what: tuple[str, ...],
+    look_up: JobLookup | None,
+    *,
+    count: int,
+    start: str | None,
+    zone: str | None,
+    as_json: bool,
+) -> None:
+    """Print the occurrences of the schedule ``what``, or else of the job that ``look_up`` finds by that name."""
+    check_quoting(what, "next")
+    text = " ".join(what)
+    if start is not None:
+        parse_start(start, UTC)  # Report a wrong time before a node is asked.
+    query = OccurrenceQuery(count, start, None if zone is None else parse_zone(zone))
+    try:
+        schedule = parse_argument(text, "", query.display_zone or UTC)
+    except ScheduleError as error:
+        if look_up is None:
+            raise click.ClickException(format_error(error)) from None
+        is_a_word = re.fullmatch(r"[\w-]+", text) is not None and error.hint is None
+        preview = look_up(text, query, "" if is_a_word else f", and as an expression: {format_error(error)}")
+    else:
+        warn_of_unnamed_hash(schedule, "")
+        preview = _preview_schedule(context, schedule, f"{schedule.text}: {describe(schedule)}", query)
+    if as_json:
+        click.echo(json.dumps([format_rfc3339(fire.t) for fire in preview.fires]))
+        return
+    click.echo(preview.title)
+    print_fires(preview.fires, preview.resolved)
+
+
+def _preview_schedule(context: click.Context, schedule: Schedule, title: str, query: OccurrenceQuery) -> Preview:
+    after = int(read_clock(context)) if query.after is None else parse_start(query.after, schedule.zone)
+    fires = localize_times(
+        schedule, query.display_zone or schedule.zone, islice(iterate_times(schedule, after), query.count)
+    )
+    return Preview(f"{title} ({get_zone_name(schedule)})", fires, schedule.resolved)
+
+
+def preview_from_config(
+    context: click.Context, path: str, name: str, query: OccurrenceQuery, parse_error: str
+) -> Preview:
+    """Preview the job ``name`` of the configuration at ``path``."""
+    config = require_config(path, offline=True)
+    refuse_gaps(path, list_time_gaps(config, [name]))
+    job = next((job for job in config.jobs if job.name == name), None)
+    if job is None:
+        hint = suggest_job(name, (job.name for job in config.jobs)) or parse_error
+        raise click.ClickException(f"{path} has no job {name!r}{hint}")
+    title = f"{name}: {job.schedule.text}: {describe_job_schedule(config, job)}"
+    preview = _preview_schedule(context, job.schedule, title, query)
+    waits = "".join(f", then waits for {words}" for words in describe_waits(config.rules.scopes.get(name, ())))
+    return Preview(preview.title + waits, preview.fires, preview.resolved)

@@ -1,0 +1,172 @@
+"""Predicts for ``diff`` which job gets the past of which. It applies the daemon's rules to the masked definitions."""
+
+import os
+from collections import Counter
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.config.files import is_crontab
+from cronstable.config.zones import find_local_zone, find_zone
+from cronstable.cron.expression import Schedule, ScheduleError
+from cronstable.cron.forms import parse_schedule_text
+from cronstable.model.crontab_lines import CrontabLines
+from cronstable.model.definition import definitions, seal
+from cronstable.model.fingerprint import dump_canonical
+from cronstable.model.job import Job, JobOptions, Json
+from cronstable_daemon.builtin.answers.jobs import DefinitionJson
+from cronstable_daemon.cli.remote.client import to_object
+from cronstable_daemon.engine.state.rules.versions import WORK_KEYS, find_renames
+
+_LINE_OPTIONS: Final = JobOptions(from_crontab=True)
+
+
+class Successors(Struct):
+    """``renamed``: the new name of each job that gets another. ``ended``: the jobs that no new job continues.
+
+    ``doubtful``: the jobs for which that depends on hidden values that could not be compared.
+    ``reused``: the job that gets the work of each changed job. That is no rename, because a name stays in use.
+    """
+
+    renamed: dict[str, str] = {}
+    ended: list[str] = []
+    doubtful: list[str] = []
+    reused: dict[str, str] = {}
+
+
+def to_mapping(value: Json) -> Mapping[str, Json]:
+    """Return a JSON object, or an empty one for any other value."""
+    return value if isinstance(value, dict) else {}
+
+
+def is_file_key(name: str) -> bool:
+    """Return True if the key names a file, whose path may have been written relative to the job's file."""
+    return name == "env_file" or name.endswith("File")
+
+
+def read_old_schedule(row: DefinitionJson) -> Schedule:
+    """Return the schedule of a running job, without its calendars. One that cannot be read here has no times."""
+    keys, name = to_mapping(row.get("keys")), str(row.get("name"))
+    written = to_mapping(keys.get("schedule")) or {"line": keys.get("schedule")}
+    default = find_local_zone(os.environ) if keys.get("utc") is False else UTC
+    zone = (find_zone(str(keys["timezone"])) if keys.get("timezone") else None) or default
+    try:
+        return parse_schedule_text(
+            str(written["line"]), job_name=name, zone=zone, day_match="all" if written.get("dayMatch") else "any"
+        )
+    except ScheduleError:
+        return Schedule.parse("@manual", job_name=name, zone=zone)
+
+
+def find_successors(
+    before: Mapping[str, DefinitionJson], jobs: Sequence[Job], changed: Iterable[Job], key: bytes | None
+) -> Successors:
+    """Return what becomes of the running jobs. ``key`` seals hidden values."""
+    found = Successors()
+    lines = _select_crontab_lines(before, jobs)
+    _follow_lines(found, lines, jobs)
+    accounted_for = {job.name for job in jobs} | lines.keys()
+    gone = {name: row for name, row in before.items() if name not in accounted_for}
+    yaml_jobs = (job for job in jobs if not job.options.from_crontab)
+    added = [job for job in yaml_jobs if job.name not in before]
+    _follow_work(found, gone, added, key)
+    if not added:
+        return found
+    edited = [job for job in changed if job.name not in lines]
+    if edited:
+        # Follow the former work of the edited jobs as if those jobs were gone.
+        moves = Successors()
+        _follow_work(moves, {job.name: before[job.name] for job in edited}, [*added, *edited], key)
+        found.reused = {old: new for old, new in moves.renamed.items() if old != new}
+    return found
+
+
+def _select_crontab_lines(before: Mapping[str, DefinitionJson], jobs: Sequence[Job]) -> dict[str, DefinitionJson]:
+    """Return the running jobs that are lines of a crontab, going by the names of their files."""
+    crontabs = {_name_file(job.source) for job in jobs if job.options.from_crontab}
+    lines = {}
+    for name, row in before.items():
+        file = _name_file(str(row.get("source")))
+        if file in crontabs or is_crontab(file):
+            lines[name] = row
+    return lines
+
+
+def _name_file(source: str) -> str:
+    return os.path.basename(source).rpartition(":")[0]
+
+
+def _follow_lines(found: Successors, rows: Mapping[str, DefinitionJson], jobs: Sequence[Job]) -> None:
+    """Add to ``found`` what becomes of the running lines of crontabs, ``rows``.
+
+    Variables are hidden, so the lines that differ only in their variables are taken in their order.
+    """
+    old = {}
+    for name, row in rows.items():
+        command = str(to_mapping(row.get("keys")).get("command"))
+        old[name] = Job(name, command, read_old_schedule(row), _LINE_OPTIONS, str(row.get("source")))
+    new = {job.name: replace(job, options=_LINE_OPTIONS) if job.options.from_crontab else job for job in jobs}
+    lines = CrontabLines()
+    lines.load(old, 0)
+    lines.load(new, 1)
+    old_count, new_count = (Counter((job.command, job.schedule.text) for job in each.values()) for each in (old, new))
+    for name, job in old.items():
+        if (owner := lines.moves.get(name, name)) is None or owner not in new:
+            found.ended.append(name)
+        elif owner != name:
+            found.renamed[name] = owner
+        visible = job.command, job.schedule.text
+        # If lines that look the same have come or gone, their hidden variables decide which of them is this one.
+        if rows[name].get("hidden") and new_count[visible] not in (0, old_count[visible]):
+            found.doubtful.append(name)
+
+
+def _follow_work(
+    found: Successors, gone: Mapping[str, DefinitionJson], added: Sequence[Job], key: bytes | None
+) -> None:
+    """Add each job that is ``gone`` to ``found``: as renamed if an ``added`` job takes over its work, or as ended."""
+    names = [*WORK_KEYS, *{job.runner for job in added if job.runner}]
+    sources = [*(str(row.get("source")) for row in gone.values()), *(job.source for job in added)]
+    folders = sorted({os.path.join(os.path.dirname(each), "") for each in sources}, key=len, reverse=True)
+    old, new = dict[str, Hashable](), dict[str, Hashable]()
+    candidates: dict[str, list[tuple[tuple[str, bytes], ...]]] = {}  # the hidden values, by the visible ones
+    for job, definition in definitions(added):
+        visible = _describe_work(definition.keys, names, folders)
+        comparable = definition.hidden if key else {}
+        hidden = tuple((name, comparable[name]) for name in names if name in comparable)
+        new[job.name] = visible, hidden
+        candidates.setdefault(visible, []).append(hidden)
+    for old_name, row in gone.items():
+        visible = _describe_work(to_mapping(row.get("keys")), names, folders)
+        seals = to_object(row.get("hidden"))
+        for hidden in candidates.get(visible, ()):
+            if key is None or all(seal(key, old_name, name, value) == seals.get(name) for name, value in hidden):
+                old[old_name] = visible, hidden
+                break
+        if key is None and old_name in old and not seals.keys().isdisjoint(names):
+            found.doubtful.append(old_name)
+    found.renamed |= find_renames(old, new)
+    found.ended += (name for name in gone if name not in found.renamed)
+
+
+def _describe_work(keys: Mapping[str, Json], names: Iterable[str], folders: Sequence[str]) -> str:
+    """Return the visible values of the keys ``names`` as a text that is equal for jobs with the same work."""
+    work = {name: _strip_folders(name, keys.get(name), folders) for name in names}
+    # The daemon compares only the defaults of the parameters, which are the values that a scheduled run gets.
+    params = to_mapping(keys.get("params"))
+    work["params"] = {name: to_mapping(param).get("default", "") for name, param in params.items()}
+    return dump_canonical(work)
+
+
+def _strip_folders(name: str, value: Json, folders: Sequence[str]) -> Json:
+    """Remove the first matching folder from each path in a key's value, because ``diff`` may read a copy elsewhere."""
+    if isinstance(value, dict):
+        return {key: _strip_folders(key, nested, folders) for key, nested in value.items()}
+    if isinstance(value, str) and is_file_key(name):
+        for folder in folders:
+            if value.startswith(folder):
+                return value.removeprefix(folder)
+    return value

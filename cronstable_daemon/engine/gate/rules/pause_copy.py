@@ -1,0 +1,64 @@
+"""The pauses or the mutes in a node's copy.
+
+The copy has each job's changes, and not only their result. A change that the node hears of later thus takes its place
+among them by its order, and the layers and the protection hold as before.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cronstable.model.job import Job
+from cronstable_daemon.engine.gate.rules.pauses import PauseChange
+from cronstable_daemon.engine.state.rules.versions import find_renames, identify_work
+
+
+class CopiedJob(Struct, frozen=True, array_like=True):
+    """``changes`` are positions in ``PauseCopy.changes``. A crontab's line has a ``line_key`` in place of ``work``."""
+
+    changes: tuple[int, ...]
+    work: str
+    line_key: str
+
+
+class PauseCopy(Struct, frozen=True, omit_defaults=True):
+    """``patterns`` are the changes that also cover a job which is added before the store answers."""
+
+    changes: tuple[PauseChange, ...] = ()
+    jobs: dict[str, CopiedJob] = {}
+    patterns: tuple[PauseChange, ...] = ()
+
+
+def make_copy(
+    by_job: Mapping[str, Sequence[PauseChange]],
+    shared: Iterable[PauseChange],
+    jobs: Mapping[str, Job],
+    line_keys: Mapping[str, str],
+) -> PauseCopy:
+    """Return the copy. It also lists the jobs without changes, so that none of them is taken for a renamed job."""
+    positions: dict[PauseChange, int] = {}
+    copied = {}
+    for name in sorted({*jobs, *by_job}):
+        changes = dict.fromkeys(map(_drop_names, by_job.get(name, ())))
+        own = tuple(positions.setdefault(change, len(positions)) for change in changes)
+        has_work = name in jobs and name not in line_keys
+        copied[name] = CopiedJob(own, identify_work(jobs[name]) if has_work else "", line_keys.get(name, ""))
+    return PauseCopy(tuple(positions), copied, tuple(_drop_names(change) for change in shared if change.patterns))
+
+
+def _drop_names(change: PauseChange) -> PauseChange:
+    return replace(change, names=(), lines=(), former=())
+
+
+def list_streams(copy: PauseCopy, jobs: Mapping[str, Job]) -> dict[str, tuple[PauseChange, ...]]:
+    """Return each job's changes as its own stream would have them. A job may have been renamed since the copy."""
+    gone = {name: each.work for name, each in copy.jobs.items() if name not in jobs}
+    renames = find_renames(gone, {name: identify_work(job) for name, job in jobs.items() if name not in copy.jobs})
+    changes = dict(enumerate(copy.changes))
+    streams = {}
+    for name, each in copy.jobs.items():
+        lines = (each.line_key,) if each.line_key else ()
+        if own := tuple(replace(changes[at], lines=lines) for at in each.changes if at in changes):
+            streams[renames.get(name, name)] = own
+    return streams

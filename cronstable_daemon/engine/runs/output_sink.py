@@ -1,0 +1,62 @@
+"""Passes the output of runs to the daemon's stdout, the live log and the log store."""
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.output import WITHHELD
+from cronstable.system.console import Console
+from cronstable_daemon.engine.journal.capture import LineBatch
+from cronstable_daemon.engine.journal.log_stores import LogStores
+from cronstable_daemon.engine.journal.recent_output import RecentOutput
+
+STDOUT_TIMEOUT: Seconds = 1.0
+"""How long a job is slowed down while the daemon's stdout is blocked. After that, its lines are dropped."""
+STDOUT_POLL_INTERVAL: Seconds = 0.02
+
+
+class OutputSink:
+    """A ``LineSink`` that writes job output to the daemon's stdout, the live log and the log store."""
+
+    def __init__(
+        self,
+        console: Console,
+        output: RecentOutput,
+        stores: LogStores,
+        clock: Clock,
+        render: Callable[[LineBatch], str],
+    ) -> None:
+        self._console = console
+        self._render = render
+        self._output = output
+        self._stores = stores
+        self._clock = clock
+        self._timed_out = False
+
+    def write(self, batch: LineBatch) -> None:
+        if batch.is_printed:
+            self._console.write(self._render(batch).encode("utf-8", "backslashreplace"))
+        if not batch.is_private:
+            self._stores.write(batch)
+            self._output.extend(batch.key.run_id, batch)
+        elif batch.first == 1:
+            self._output.extend(batch.key.run_id, replace(batch, texts=[WITHHELD.strip()]))
+
+    def draw(self, run_id: str, stream: str, text: str | None, at: float) -> None:
+        self._output.draw(run_id, stream, text, at)
+
+    async def ready(self, run_id: str) -> None:
+        """Wait for at most ``STDOUT_TIMEOUT`` while stdout is congested, and briefly for the log store.
+
+        After one timeout, no job waits again until stdout recovers. A timeout per batch would slow a long output to a
+        crawl when stdout is never read.
+        """
+        deadline = self._clock.now().boot + STDOUT_TIMEOUT
+        while self._console.congested and not self._timed_out:
+            await self._clock.sleep(STDOUT_POLL_INTERVAL)
+            self._timed_out = self._clock.now().boot >= deadline
+        if not self._console.congested:
+            self._timed_out = False
+        if self._stores.section is not None:
+            await self._stores.ready(run_id)

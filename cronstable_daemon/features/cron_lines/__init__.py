@@ -1,0 +1,20 @@
+"""Tells of imported jobs whose lines are still or again active in cron.
+
+This module registers the validator. ``watch.py`` checks the crontabs while the daemon runs, and ``ends.py`` before a
+catch-up.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from cronstable.api import Job, Json, Problem, hookimpl
+lazy from cronstable_daemon.features.cron_lines.advisories import list_advisories
+
+
+@hookimpl
+def cronstable_check_jobs(jobs: Sequence[Job], sections: Mapping[str, Mapping[str, Json]]) -> Iterable[Problem]:
+    """Give one advisory for each crontab of this machine that has active lines of imported jobs."""
+    # The printed form of the import has no `importedFrom`, but it has `utc: false`.
+    if not any(job.options.imported_from or not job.options.utc for job in jobs):
+        return ()
+
+    return list_advisories(jobs, sections.get("cluster", {}))

@@ -1,0 +1,26 @@
+"""Builds what the daemon runs beside the engine: the plugins' observers and services, and the reloader."""
+
+from cronstable.config import LoadResult
+from cronstable_daemon.engine.journal.events import RunEvents
+from cronstable_daemon.lifecycle.components.components import Components
+from cronstable_daemon.lifecycle.dependencies import Dependencies
+from cronstable_daemon.lifecycle.plugin_observers import DaemonContext, PluginObservers
+from cronstable_daemon.lifecycle.reload import Reloader
+from cronstable_daemon.lifecycle.services import ServiceSupervisor
+
+
+def build_services(parts: Components, first: LoadResult, deps: Dependencies) -> None:
+    """Build what shows runs to plugins, runs their services, and watches the configuration files."""
+    parts.run_events = RunEvents(parts.event_bus)
+    daemon_context = DaemonContext(parts.daemon_host, deps.environ, parts.tasks, parts.active_runs)
+    parts.plugin_observers = PluginObservers(
+        tasks=parts.tasks, providers=deps.plugins.observers, context=daemon_context, observers=parts.observers
+    )
+    parts.service_supervisor = ServiceSupervisor(
+        tasks=parts.tasks,
+        providers=deps.plugins.services,
+        make=deps.make_service,
+        host=parts.daemon_host,
+        log=parts.log,
+    )
+    parts.reloader = Reloader(first=first, load=deps.load, clock=parts.clock, threads=deps.seams.threads, log=parts.log)
