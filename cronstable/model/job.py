@@ -282,3 +282,8 @@ class Job:
 def read_key(options: JobOptions, key: JobKey) -> Any:
     """Return the value of a top-level key in ``options``, or its default."""
     return options._read(key.name) if key.field is None else getattr(options, key.field)
+
+
+def is_every_node(job: Job) -> bool:
+    """Return True if the job's policy asks each node to run it."""
+    return job.options.cluster_policy is ClusterPolicy.EVERY_NODE

@@ -6,8 +6,7 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
-from cronstable.model.job import Job
-from cronstable.model.policies import ClusterPolicy
+from cronstable.model.job import Job, is_every_node
 
 
 class OtherRetry(Enum):
@@ -55,11 +54,6 @@ SCOPES: Final[Mapping[tuple[str, str, str], Scope]] = {
     ("election", "shared", "every node"): Scope(False, OtherRetry.LEAVE, StreamChoice.OWN, StreamChoice.OWN),
 }
 """The scope by election, state store and ``clusterPolicy``."""
-
-
-def is_every_node(job: Job) -> bool:
-    """Return True if the job's policy asks each node to run it."""
-    return job.options.cluster_policy is ClusterPolicy.EVERY_NODE
 
 
 class ElectionSetup(Protocol):

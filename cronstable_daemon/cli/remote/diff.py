@@ -13,7 +13,8 @@ from msgspec import Struct
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.definition import Definition, define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
-from cronstable.model.job import Job, Json
+from cronstable.model.job import Job, Json, is_every_node
+from cronstable.model.job_edits import WORK_KEYS
 from cronstable.model.policies import read_retry_policy
 from cronstable.model.printable import format_count
 from cronstable_daemon.builtin.answers.audit import AuditJson
@@ -33,8 +34,6 @@ from cronstable_daemon.cli.remote.history.period import DAY, Query, fetch_period
 from cronstable_daemon.cli.remote.node_options import EPILOG, node_options
 from cronstable_daemon.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable_daemon.cli.terminal import is_terminal, sanitize, show_json
-from cronstable_daemon.engine.scope import is_every_node
-from cronstable_daemon.engine.state.rules.versions import WORK_KEYS
 lazy from cronstable.config import Config
 lazy from cronstable.config.model import Gap
 lazy from cronstable_daemon.cli.remote.source_locations import KeyLocator

@@ -7,6 +7,7 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.model.decoding import decode_as
+from cronstable.model.job_edits import list_counted, list_repairing
 from cronstable.model.move_advice import Advice, MoveAdvisor
 from cronstable.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, Stop, format_utc, sort_checked
 from cronstable_daemon.builtin.answers.audit import AuditJobJson, AuditJson
@@ -16,7 +17,6 @@ from cronstable_daemon.cli.remote.diff_renames import read_old_schedule, to_mapp
 from cronstable_daemon.cli.remote.history.period import Query, fetch_period
 from cronstable_daemon.cli.remote.start_options import read_node_time, read_time
 from cronstable_daemon.cli.terminal import convert_times
-from cronstable_daemon.engine.state.rules.versions import list_counted, list_repairing
 lazy from cronstable.config import Config
 
 MAX_NAMES_ASKED: Final = 20

@@ -17,9 +17,9 @@ from cronstable.model.crontab_lines import CrontabLines
 from cronstable.model.definition import definitions, seal
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.job_edits import WORK_KEYS, find_renames
 from cronstable_daemon.builtin.answers.jobs import DefinitionJson
 from cronstable_daemon.cli.remote.client import to_object
-from cronstable_daemon.engine.state.rules.versions import WORK_KEYS, find_renames
 
 _LINE_OPTIONS: Final = JobOptions(from_crontab=True)
 

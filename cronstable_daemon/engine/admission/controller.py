@@ -13,7 +13,7 @@ from cronstable.model.admission import ActiveAttempt, Admission, AdmissionReques
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import REASON_KINDS, SILENT_SKIPS, Decision, Reason, ReasonKind, Verdict
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import MAX_LABEL, LiveRun, RunKey, RunRecord, Trigger, is_skipped_start
 from cronstable.system.wakeup import Wakeup
@@ -30,7 +30,6 @@ from cronstable_daemon.engine.claims.launch import RunStarter
 from cronstable_daemon.engine.claims.open_gaps import OpenGaps
 from cronstable_daemon.engine.journal.observer import RunObserver
 from cronstable_daemon.engine.runs.launcher import HeldClaim
-from cronstable_daemon.engine.scope import is_every_node
 
 STORE_CHECK_INTERVAL: Final = 2
 """Every so many seconds, an attempt whose wait is stored looks whether the state store is back."""

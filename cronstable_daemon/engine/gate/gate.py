@@ -16,13 +16,12 @@ from cronstable.election.rules.gate import NO_ELECTION, decide, has_job_moved
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.job_state import judge_job
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunKey, RunRecord, merge_rows
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.history import RunHistory
 
 

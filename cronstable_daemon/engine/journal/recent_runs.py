@@ -8,13 +8,13 @@ from types import MappingProxyType
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock
 from cronstable.model.daily_counts import Day
+from cronstable.model.job import is_every_node
 from cronstable.model.job_names import Moves
 from cronstable.model.job_state import may_settle, select_deciding
 from cronstable.model.output import discard_output, measure_output
 from cronstable.model.results import LastRun, update_last_run
 from cronstable.model.runs import RunRecord, identify_row, is_skipped_start, merge_rows
 from cronstable_daemon.engine.journal.rules.row_order import is_fresh, order_stored, set_back
-from cronstable_daemon.engine.scope import is_every_node
 
 HISTORY_LENGTH = 20
 """The number of finished runs and skips that are kept in memory per job."""

@@ -14,7 +14,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.config.zones import find_zone
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.gate.gate import Gate
@@ -33,7 +33,7 @@ from cronstable_daemon.engine.missed.rules.missed import Checkpoint
 from cronstable_daemon.engine.missed.rules.schedules import FormerSchedule, ScheduleRecord
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, clip, subtract
-from cronstable_daemon.engine.scope import JobScopes, StreamChoice, is_every_node
+from cronstable_daemon.engine.scope import JobScopes, StreamChoice
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.rules.records import WriteKind, make_stream_name

@@ -12,7 +12,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.claims.values import is_exclusive
 from cronstable_daemon.engine.dispatcher import Dispatcher
@@ -24,7 +24,6 @@ from cronstable_daemon.engine.missed.rules.missed import MAX_WINDOW_RUNS, Window
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence
 from cronstable_daemon.engine.recorder import RunRecorder
-from cronstable_daemon.engine.scope import is_every_node
 
 STORE_TIMEOUT: Final[Seconds] = 15.0
 """How long the late starts wait for the state store. After that, their occurrences are missed."""

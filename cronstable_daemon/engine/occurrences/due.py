@@ -9,9 +9,8 @@ from types import MappingProxyType
 from msgspec import Struct
 
 from cronstable.model.clock import EpochSeconds, Seconds
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, subtract
-from cronstable_daemon.engine.scope import is_every_node
 
 REPLAY_LIMIT: Seconds = 10.0
 """Seconds by which an occurrence may be late and still run."""

@@ -13,7 +13,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.decision import STUCK, Reason
 from cronstable.model.health import judge_incident
 from cronstable.model.hooks import Alert
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.repairs import Repair, RepairEntry
 from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import Outcome, RunRecord
@@ -23,7 +23,6 @@ from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.reporting.alert_output import add_output
 from cronstable_daemon.engine.reporting.rules.alerts import Incident
-from cronstable_daemon.engine.scope import is_every_node
 
 PARENT_TIMEOUT: Final[Seconds] = 10.0
 """How long after a child's skip its alert may wait for the rows of its ancestors."""

@@ -16,7 +16,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.model.cluster_runs import is_still_stuck
 from cronstable.model.decision import ROLLED_BACK, Reason
 from cronstable.model.hooks import FAILURE_EVENTS
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.job_state import (
     CLOSING,
     count_failed,
@@ -64,7 +64,7 @@ from cronstable_daemon.engine.reporting.rules.alerts import (
     tell,
     tell_failure_after_misses,
 )
-from cronstable_daemon.engine.scope import JobScopes, is_every_node
+from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.rules.records import decode_run, encode_run

@@ -12,7 +12,7 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.decision import Verdict
-from cronstable.model.job import Job, get_alert_policy
+from cronstable.model.job import Job, get_alert_policy, is_every_node
 from cronstable.model.rows import Edit, make_edit_row
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.host import Host
@@ -23,7 +23,7 @@ from cronstable_daemon.engine.reporting.incident_queue import IncidentQueue, fin
 from cronstable_daemon.engine.reporting.incidents import IncidentStore, is_for_hooks, is_of_a_node, is_of_node
 from cronstable_daemon.engine.reporting.moved_pages import PageMover
 from cronstable_daemon.engine.reporting.rules.alerts import ALERT, Incident
-from cronstable_daemon.engine.scope import JobScopes, is_every_node
+from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.rules.rollouts import ROLLOUT_TIME

@@ -7,13 +7,12 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.runs import RunRecord
 from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.reporting.incidents import HOOKS_PREFIX, PREFIX, Change, IncidentStore, is_for_hooks
 from cronstable_daemon.engine.reporting.rules.alerts import Incident, merge_renamed, rename
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.rules.records import decode_run, encode_run, make_stream_name
 
 UPDATE_TIMEOUT: Final[Seconds] = 120.0

@@ -8,7 +8,7 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.hooks import FAILURE_EVENTS
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.job_state import judge_job, may_settle
 from cronstable.model.results import LastRun, update_last_run
 from cronstable.model.runs import RunRecord
@@ -17,7 +17,6 @@ from cronstable.plugin.contract.notifier import Report
 from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.rules.pages import ends_failure
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.client import StateClient
 
 SEARCHED_ROWS: Final = (3, 20, 1000)

@@ -1,10 +1,9 @@
 """Gives the alerts and the ``sla`` checks the runs that ``status`` and the dashboard show."""
 
 from cronstable.model.cluster_runs import JobRuns
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable_daemon.engine.reporting.incident_queue import find_only_node
-from cronstable_daemon.engine.scope import is_every_node
 
 
 def select_runs(cluster_runs: ClusterRuns | None, job: Job, node: str) -> JobRuns:

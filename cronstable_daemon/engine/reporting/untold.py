@@ -19,7 +19,7 @@ from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.decision import Verdict
 from cronstable.model.health import JobHealth
 from cronstable.model.hooks import FAILURE_EVENTS
-from cronstable.model.job import Job, get_alert_policy
+from cronstable.model.job import Job, get_alert_policy, is_every_node
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.host import Host, HostSnapshot
 from cronstable.plugin.contract.notifier import Report
@@ -34,7 +34,6 @@ from cronstable_daemon.engine.reporting.job_runs import select_runs
 from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
 from cronstable_daemon.engine.reporting.rules.alerts import is_untold
 from cronstable_daemon.engine.reporting.rules.untold import is_news, list_problems, make_hook_row
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 

@@ -9,14 +9,13 @@ from typing import Final
 from attrs import define
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunRecord
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.open_log import OpenLog
 from cronstable_daemon.engine.claims.outbox_store import OutboxStore
 from cronstable_daemon.engine.retry.rules.records import PlannedAttempt
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.forgotten import ForgottenPeriod
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.rules.result_entries import ROW, is_row_of, unpack

@@ -17,6 +17,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job, Json
+from cronstable.model.job_edits import find_renames, identify_work
 from cronstable.plugin.contract.system import FileSystem, Threads
 from cronstable_daemon.engine.journal.active import ActiveRuns
 from cronstable_daemon.engine.schedule.rules.reboot import (
@@ -35,7 +36,6 @@ from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.node_copy import NodeCopy
 from cronstable_daemon.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
-from cronstable_daemon.engine.state.rules.versions import find_renames, identify_work
 
 SHARED_MARKERS_KEPT: Final = 4 * RECORDS_KEPT[WriteKind.REBOOT_MARKER]
 """The number of markers kept per job in a shared store, where all hosts write to one stream."""

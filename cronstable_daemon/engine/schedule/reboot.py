@@ -12,7 +12,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.election import RebootLedger
 from cronstable.system.wakeup import EventWakeup
@@ -22,7 +22,7 @@ from cronstable_daemon.engine.gate.pauses import PauseTracker
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.schedule.boot_markers import BootMarkers
 from cronstable_daemon.engine.schedule.rules.reboot import RebootDecision, decide_after_marking
-from cronstable_daemon.engine.scope import JobScopes, is_every_node
+from cronstable_daemon.engine.scope import JobScopes
 
 RECHECK_INTERVAL: Seconds = 1.0
 MARK_TIMEOUT: Seconds = 30.0

@@ -11,7 +11,7 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.job import Job, Json
+from cronstable.model.job import Job, Json, is_every_node
 from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
 from cronstable.model.results import select_results
@@ -21,7 +21,6 @@ from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.journal.observer import Observers, RunObserver
 from cronstable_daemon.engine.journal.recent_runs import HISTORY_LENGTH, RecentRuns
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.line_records import LineRecords

@@ -15,10 +15,10 @@ from cronstable.config.zones import find_zone
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
+from cronstable.model.job_edits import list_counted
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.system.wakeup import EventWakeup
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.line_records import LineRecords
 from cronstable_daemon.engine.state.rules.calendar_dates import PastCalendars, list_uses, record_dates
@@ -33,7 +33,6 @@ from cronstable_daemon.engine.state.rules.versions import (
     date_upgrade,
     describe_jobs,
     follow_lines,
-    list_counted,
     list_name_uses,
 )
 from cronstable_daemon.engine.state.write_queue import Write

@@ -17,7 +17,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import Member
 from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.policies import ConcurrencyPolicy, OnMissed
 from cronstable.model.results import is_done, select_period
 from cronstable.model.runs import Outcome, RunRecord, merge_rows
@@ -26,7 +26,7 @@ from cronstable_daemon.engine.gate.pauses import PauseTracker
 from cronstable_daemon.engine.missed.catch_up import CatchUp
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.rules.job_snapshot import identify_job
-from cronstable_daemon.engine.scope import JobScopes, is_every_node
+from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.rules.records import decode_run

@@ -13,7 +13,7 @@ from cronstable.cron.counting import count_occurrences
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import Job, Json
+from cronstable.model.job import Job, Json, is_every_node
 from cronstable.model.results import select_period
 from cronstable.model.runs import Outcome, RowKind, RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
@@ -22,7 +22,7 @@ from cronstable_daemon.engine.journal.active import ActiveRuns
 from cronstable_daemon.engine.missed.beginning import HistoryBeginning
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.occurrences.due import DueQueue
-from cronstable_daemon.engine.scope import JobScopes, is_every_node
+from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.row_reader import RowReader

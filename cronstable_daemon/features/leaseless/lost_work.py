@@ -15,7 +15,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.decision import IN_CHANGE, Verdict
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.job_names import restore_name
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import Outcome, RunRecord
@@ -28,7 +28,6 @@ from cronstable_daemon.engine.missed.history_reader import HistoryReader, RunsSn
 from cronstable_daemon.engine.occurrences.ranges import subtract
 from cronstable_daemon.engine.recovery.interruptions import InterruptionResolver
 from cronstable_daemon.engine.retry.ends import RetryEnds
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.run_lists import DEAD_AFTER
 from cronstable_daemon.features.cluster_view.rules.merging import ROWS_KEPT, list_known

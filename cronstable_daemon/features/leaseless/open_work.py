@@ -14,14 +14,14 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.decision import ELECTION_SKIPS, DecisionRecord, Reason, Verdict
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.runs import RunKey, RunRecord
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.journal.observer import RunObserver
 from cronstable_daemon.engine.missed.catch_up import CatchUp
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, clip, has_occurrence, subtract
-from cronstable_daemon.engine.scope import JobScopes, is_every_node
+from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.features.cluster_view.own_work import OwnWork
 from cronstable_daemon.features.cluster_view.rules.merging import list_known

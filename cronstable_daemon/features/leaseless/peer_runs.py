@@ -7,7 +7,7 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable_daemon.engine.gate.gate import Gate
@@ -17,7 +17,6 @@ from cronstable_daemon.engine.recovery.interruptions import InterruptionResolver
 from cronstable_daemon.engine.recovery.repeats import RepeatStarter
 from cronstable_daemon.engine.runs.launcher import Launcher
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.run_lists import DEAD_AFTER
 from cronstable_daemon.features.cluster_view.rules.messages import Update

@@ -19,13 +19,12 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import SPREAD, PeerStatus
 from cronstable.model.decision import REASON_KINDS, SILENT_SKIPS, Decision, DecisionRecord, Reason, ReasonKind, Verdict
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.advisers import OccurrenceAdviser
 from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.features.leaseless.rules.circumstances import get_owner
 from cronstable_daemon.features.leaseless.rules.rollout import (
     KEPT_FOR,

@@ -15,14 +15,13 @@ from attrs import define
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Verdict
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, subtract
 from cronstable_daemon.engine.schedule.scheduler import LAUNCH_BATCH_SIZE, Scheduler
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.features.cluster_view.rules.messages import decode, encode
 from cronstable_daemon.features.leaseless.rollout import OpenOccurrence, Rollout
 from cronstable_daemon.features.leaseless.rules.rollout import (

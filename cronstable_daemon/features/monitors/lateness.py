@@ -15,7 +15,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import Coverage, JobRuns
 from cronstable.model.decision import Verdict
 from cronstable.model.hooks import Lateness
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
 from cronstable_daemon.engine.gate.gate import Gate
@@ -24,7 +24,6 @@ from cronstable_daemon.engine.journal.active import ActiveRuns
 from cronstable_daemon.engine.journal.observer import Observers, RunObserver
 from cronstable_daemon.engine.reporting.hook_incidents import HookIncidents
 from cronstable_daemon.engine.reporting.job_runs import select_runs
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.features.cluster_view.shared_runs import SharedRuns
 from cronstable_daemon.features.monitors.peer_breaches import PeerBreaches

@@ -3,9 +3,8 @@
 from collections.abc import Mapping
 from itertools import islice
 
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable_daemon.engine.reporting.hook_incidents import HookIncidents
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.features.cluster_view.rules.node_status import MAX_LISTED
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange

@@ -4,9 +4,8 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.cluster_runs import JobRuns
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.job_versions import JobVersions

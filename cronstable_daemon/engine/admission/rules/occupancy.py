@@ -3,12 +3,11 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from cronstable.model.admission import NO_PERMIT, ActiveAttempt
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.job_names import JobNames
 from cronstable.model.job_rules import JobRules
 from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import RunKey
-from cronstable_daemon.engine.scope import is_every_node
 
 
 def describe_run(key: RunKey) -> ActiveAttempt:

@@ -14,11 +14,10 @@ from cronstable.cron.edits import has_new_rules
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.policies import ConcurrencyPolicy, OnMissed
 from cronstable_daemon.engine.claims.rules.metadata import list_backlog
 from cronstable_daemon.engine.claims.rules.types import KnownSince, Ledger, Skip, Start, SweepResult
-from cronstable_daemon.engine.scope import is_every_node
 
 SHORTEST_WINDOW: Final = 60.0
 HANDOVERS_PER_WINDOW: Final = 3

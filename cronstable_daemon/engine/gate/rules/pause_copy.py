@@ -10,8 +10,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.model.job import Job
+from cronstable.model.job_edits import find_renames, identify_work
 from cronstable_daemon.engine.gate.rules.pauses import PauseChange
-from cronstable_daemon.engine.state.rules.versions import find_renames, identify_work
 
 
 class CopiedJob(Struct, frozen=True, array_like=True):

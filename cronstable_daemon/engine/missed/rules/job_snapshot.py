@@ -10,10 +10,9 @@ from msgspec.structs import replace
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import Job, Json
+from cronstable.model.job import Job, Json, is_every_node
 from cronstable_daemon.engine.missed.rules.schedules import ScheduleRecord
 from cronstable_daemon.engine.occurrences.ranges import TimeRange
-from cronstable_daemon.engine.scope import is_every_node
 
 ID_BYTES: Final = 5
 MAX_JOBS: Final = 120_000

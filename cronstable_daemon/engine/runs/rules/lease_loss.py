@@ -5,9 +5,8 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.policies import OnLeaseLost
-from cronstable_daemon.engine.scope import is_every_node
 
 KILL_MARGIN: Final[Seconds] = 0.5
 """Seconds between SIGKILL and the lease deadline. This allows for kernel and event loop delays."""

@@ -1,10 +1,9 @@
 """Remembers how each job was defined before an edit, so that the edit does not change the account of the past."""
 
-import hashlib
 import json
 import math
 from collections import Counter
-from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, tzinfo
 from itertools import chain, pairwise
 from types import MappingProxyType
@@ -17,11 +16,11 @@ from cronstable.cron.exclusions import NamedCalendar
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.fingerprint import identify_schedule, read_schedule
-from cronstable.model.job import Job, JobOptions, has_on_paused
+from cronstable.model.job import Job, JobOptions, has_on_paused, is_every_node
+from cronstable.model.job_edits import find_renames, identify_work, list_repairing
 from cronstable.model.job_names import NameUse
 from cronstable.model.job_rules import JobRules
-from cronstable.model.policies import ClusterPolicy, OnMissed
-from cronstable_daemon.engine.scope import is_every_node
+from cronstable.model.policies import ClusterPolicy
 from cronstable_daemon.engine.state.rules.calendar_dates import CalendarRecord
 
 KEPT_SECONDS: Final = 366 * 86_400
@@ -29,8 +28,6 @@ MAX_FORMER_VERSIONS: Final = 20
 """The most former versions of one job. The oldest that is kept also judges the rows before it."""
 MAX_JOBS: Final = 10_000
 MAX_BYTES: Final = 900 * 1024
-WORK_KEYS: Final = ("command", "workingDirectory", "user", "onNodes", "environment", "env_file", "params")
-"""The keys that ``identify_work`` covers, besides the section of a runner. Of ``params``, only the defaults count."""
 _FIELDS_OF_2_10: Final = 13
 _NO_SCHEDULE: Final = Schedule.parse("@manual", job_name="", zone=UTC)
 
@@ -97,31 +94,6 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
         return Job(self.job, "", schedule.with_calendars(used) if len(used) == len(names) else _NO_SCHEDULE, options)
 
 
-def list_counted(jobs: Mapping[str, Job], rules: JobRules) -> list[str]:
-    """Return the enabled jobs that have ``onMissed: run-all``, or have an ancestor with it."""
-    children: dict[str, list[str]] = {}
-    for child in rules.scopes:
-        for parent in rules.list_parents(child):
-            children.setdefault(parent, []).append(child)
-    found = [name for name, job in jobs.items() if job.options.on_missed is OnMissed.RUN_ALL]
-    seen = set(found)
-    for name in found:  # The list grows by each job's children.
-        for child in children.get(name, ()):
-            if child not in seen:
-                seen.add(child)
-                found.append(child)
-    return [name for name in found if name in jobs and jobs[name].options.enabled]
-
-
-def list_repairing(jobs: Mapping[str, Job], rules: JobRules) -> set[str]:
-    """Return the jobs that have ``onPaused: repair``. A child without that key has it if a parent has it."""
-    found = {name for name, job in jobs.items() if job.options.repairs_paused}
-    heirs = {name for name in rules.scopes if name in jobs and not has_on_paused(jobs[name].options)}
-    while added := {name for name in heirs - found if not found.isdisjoint(rules.list_parents(name))}:
-        found |= added
-    return found
-
-
 def describe_jobs(
     jobs: Mapping[str, Job], rules: JobRules, counted: Mapping[str, int], line_keys: Mapping[str, str]
 ) -> dict[str, JobVersion]:
@@ -150,15 +122,6 @@ def _describe_job(
         repairs_paused=repairs and is_written,
         repairs_by_default=repairs_by_default if job.name in counted else None,
     )
-
-
-def identify_work(job: Job) -> str:
-    """Return a hash of what the job does. It is far too short to reveal a secret among the values."""
-    options = job.options
-    place = options.working_directory, options.user, options.on_nodes
-    values = options.environment, options.env_file, options.secret_files, options.fill_params(())
-    text = ascii((job.command, job.runner and options.raw.get(job.runner), place, values))
-    return hashlib.blake2b(text.encode("ascii"), digest_size=3).hexdigest()
 
 
 def follow_lines(
@@ -221,21 +184,6 @@ def continue_version(old: JobVersion, new: JobVersion) -> JobVersion | None:
     if replace(new, since=old.since, until=old.until, work=old.work, rows_kept=old.rows_kept) != old:
         return None
     return replace(new, since=old.since, rows_kept=min(old.rows_kept, new.rows_kept))
-
-
-def find_renames(gone: Mapping[str, Hashable], added: Mapping[str, Hashable]) -> dict[str, str]:
-    """Return the new name of each job that is gone, if only it and one added job do the same work.
-
-    Both arguments identify the work of each job, unless the value is empty.
-    """
-    counts = Counter([*gone.values(), *added.values()])
-    added_by_work = {work: name for name, work in added.items()}
-    renames = {}
-    for name, work in gone.items():
-        is_only_pair = work in added_by_work and counts[work] == 2
-        if work and is_only_pair:
-            renames[name] = added_by_work[work]
-    return renames
 
 
 def list_name_uses(versions: Sequence[JobVersion]) -> Iterator[NameUse]:

@@ -16,9 +16,6 @@ from cronstable.model.results import ends_work
 from cronstable.model.runs import RowKind, RunRecord
 from cronstable_daemon.engine.journal.rules.row_order import TOLERANCE
 
-# The Ansible role of the previous release imports this name from here.
-from cronstable_daemon.engine.state.rules.versions import list_counted as list_counted
-
 _UNSETTLED: Final = (Standing.NOT_DONE, Standing.UNKNOWN)
 _HARMLESS: Final = CLOSING | {RowKind.LEFT_OUT, RowKind.NOT_HERE, RowKind.NOTHING_TO_DO}
 

@@ -17,10 +17,10 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.decoding import decode_as
+from cronstable.model.job import is_every_node
 from cronstable.plugin.contract.system import Ids
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.features.cluster_view.rules.node_status import ReceivedStatus
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange
 

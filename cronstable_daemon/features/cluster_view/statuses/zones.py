@@ -9,9 +9,8 @@ from typing import Final
 from cronstable.config import Config
 from cronstable.config.loaded import LoadedConfig
 from cronstable.config.zones import list_offsets
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.printable import format_names
-from cronstable_daemon.engine.scope import is_every_node
 from cronstable_daemon.features.cluster_view.rules.node_status import HostZone, NodeStatus
 
 NAMED: Final = 5
