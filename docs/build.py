@@ -36,12 +36,12 @@ from cronstable_daemon.builtin.web.server.auth import AccessControl
 from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
 from cronstable_daemon.builtin.web.settings import WebSettings
 from cronstable_daemon.cli.plugin_commands import list_plugin_commands
-from cronstable_daemon.cli.registry import Task, list_commands
+from cronstable_daemon.cli.registry import COMMANDS, Task
 
 DOCS = Path(__file__).parent
 KEYS = re.compile(r"(<!-- keys: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 METRICS = re.compile(r"(<!-- metrics of the (node|jobs) -->\n).*?(<!-- end -->)", re.DOTALL)
-COMMANDS = re.compile(r"(<!-- commands -->\n).*?(<!-- end -->)", re.DOTALL)
+COMMAND_LIST = re.compile(r"(<!-- commands -->\n).*?(<!-- end -->)", re.DOTALL)
 NODE_OPTIONS = {"--url", "--socket", "--config", "--token-file"}
 """The options of every command that talks to a node. The page describes them once."""
 ROUTES = re.compile(r"(<!-- routes -->\n).*?(<!-- end -->)", re.DOTALL)
@@ -167,7 +167,7 @@ def render_page(page: str, schema: Mapping[str, Any]) -> str:
         return f"{match[1]}| Key | Type | Default | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
 
     page = MAJORITY.sub(_render_majority, METRICS.sub(_render_metrics, page))
-    page = COMMANDS.sub(_render_commands, ROUTES.sub(_render_routes, REASONS.sub(_render_reasons, page)))
+    page = COMMAND_LIST.sub(_render_commands, ROUTES.sub(_render_routes, REASONS.sub(_render_reasons, page)))
     page = ALIASES.sub(_render_aliases, NAMES.sub(_render_names, page))
     page = OTHER_NAMES.sub(_render_other_names, HOOK.sub(_render_hook, page))
     return FILE.sub(_render_code, KEYS.sub(render_keys, page))
@@ -290,8 +290,7 @@ def _render_metrics(match: re.Match[str]) -> str:
 
 
 def _render_commands(match: re.Match[str]) -> str:
-    builtin = sorted(list_commands().items(), key=lambda item: item[1].place)
-    groups = {task.value: {name: one.target for name, one in builtin if one.task is task} for task in Task}
+    groups = {task.value: {name: one.target for name, one in COMMANDS.items() if one.task is task} for task in Task}
     groups["from plugins"] = {name: one.target for name, one in sorted(list_plugin_commands().items())}
     parts = []
     for heading, targets in groups.items():

@@ -27,9 +27,6 @@ BUILTIN_MODULES: tuple[str, ...] = (
 BUILTIN_PARTS = {"cronstable.builtin.jobs": "cronstable_daemon.builtin.http"}
 """The module that adds further hooks to a plugin. Both are listed and disabled as one plugin."""
 
-BUILTIN_COMMANDS = ("cronstable_daemon.cli.remote", "cronstable_daemon.simulator", "cronstable_daemon.cli.trial")
-"""The plugins that add subcommands, each in a table ``COMMANDS``. They have no hooks, and cannot be disabled."""
-
 COMMAND_NAMES = frozenset(
     {
         "actions",

@@ -15,7 +15,7 @@ from click.shell_completion import (
     split_arg_string,
 )
 
-from cronstable_daemon.cli.registry import COMPLETE_VARIABLE, list_commands
+from cronstable_daemon.cli.registry import COMMANDS, COMPLETE_VARIABLE
 lazy from cronstable_daemon.cli.plugin_commands import list_plugin_commands
 
 SHELLS: Final = ("bash", "zsh", "fish")
@@ -123,7 +123,7 @@ class _LazyCommandGroup(click.Group):
 
 def _list_targets() -> dict[str, str]:
     """Return the ``module:attribute`` of every subcommand, including those of plugins."""
-    targets = {name: command.target for name, command in list_commands().items()}
+    targets = {name: command.target for name, command in COMMANDS.items()}
     return targets | {name: command.target for name, command in list_plugin_commands().items()}
 
 

@@ -12,7 +12,7 @@ from typing import Final, NoReturn
 
 from cronstable.system.signals import handle_early_signals
 from cronstable_daemon.cli.refusal import print_refusal
-from cronstable_daemon.cli.registry import COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, USAGE, Task, list_commands
+from cronstable_daemon.cli.registry import COMMANDS, COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, USAGE, Task
 lazy from cronstable import __version__
 lazy from cronstable.config.plugin_uses import import_used
 lazy from cronstable.cron.lengths import parse_seconds
@@ -53,13 +53,10 @@ class _Parser(argparse.ArgumentParser):
 
 def _format_commands() -> str:
     """Return the help lines of the subcommands, in one paragraph per task and one for those of plugins."""
-    added = {name: command.help for name, command in sorted(list_plugin_commands().items())}
-    builtin = sorted(list_commands().items(), key=lambda item: item[1].place)
     groups: dict[str, dict[str, str]] = {task.value: {} for task in Task}
-    for name, command in builtin:
-        if name not in added:
-            groups[command.task.value][name] = command.help
-    groups["from plugins"] = added
+    for name, command in COMMANDS.items():
+        groups[command.task.value][name] = command.help
+    groups["from plugins"] = {name: command.help for name, command in sorted(list_plugin_commands().items())}
     paragraphs = []
     for heading, commands in groups.items():
         if commands:

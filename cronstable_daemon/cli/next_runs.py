@@ -1,15 +1,10 @@
-"""``cronstable next``, which lists the next occurrences of an expression or a job.
-
-A built-in plugin replaces this command with one that can also ask a node. Both call ``show_next``.
-"""
+"""Lists the next occurrences of an expression or a job, for the command in ``remote/next_runs.py``."""
 
 import json
 import re
 from collections.abc import Callable
 from datetime import UTC, tzinfo
-from functools import partial
 from itertools import islice
-from typing import Final
 
 import click
 from msgspec import Struct
@@ -55,48 +50,6 @@ class OccurrenceQuery(Struct, frozen=True):
 
 type JobLookup = Callable[[str, OccurrenceQuery, str], Preview]
 """Previews the job with the given name. The last argument ends the message if no job has a similar name."""
-
-count_option: Final = click.option(
-    "-n", "count", type=click.IntRange(1, 10_000), default=10, show_default=True, help="Times to list."
-)
-start_option: Final = click.option(
-    "--from", "start", metavar="T", help="Start after this time, in the schedule's zone (default: now)."
-)
-zone_option: Final = click.option(
-    "--tz", "zone", metavar="ZONE", help="The zone of the expression; for a job, the zone to show."
-)
-json_option: Final = click.option("--json", "as_json", is_flag=True, help="Print a JSON list of RFC 3339 times in UTC.")
-
-
-@click.command("next")
-@click.argument("what", metavar="EXPRESSION|JOB", nargs=-1, required=True)
-@count_option
-@start_option
-@zone_option
-@click.option("-c", "--config", metavar="PATH", help="Look up JOB in this configuration.")
-@json_option
-@click.pass_context
-def next_command(
-    context: click.Context,
-    what: tuple[str, ...],
-    count: int,
-    start: str | None,
-    zone: str | None,
-    config: str | None,
-    as_json: bool,
-) -> None:
-    """List the next times that an expression or a job is due.
-
-    \b
-    cronstable next '30 2 * * *' --tz Europe/Berlin
-    cronstable next nightly-backup -c cronstable.yaml
-
-    An argument that is not a schedule is a job name. The job is looked up in the configuration given with -c.
-
-    Exit code: 0 even if there are no occurrences, 1 if an argument is invalid, 2 for wrong usage.
-    """
-    look_up = None if config is None else partial(preview_from_config, context, config)
-    show_next(context, what, look_up, count=count, start=start, zone=zone, as_json=as_json)
 
 
 def show_next(

@@ -1,10 +1,7 @@
-"""The table of built-in subcommands, and the constants that they share. It loads no plugin and no library."""
+"""The table of our subcommands, and the constants that they share. It loads no plugin and no library."""
 
 from enum import Enum
-from importlib import import_module
 from typing import Final, NamedTuple
-
-from cronstable.plugin.builtins import BUILTIN_COMMANDS, is_installed
 
 OK: Final = 0
 FAILED: Final = 1
@@ -27,71 +24,76 @@ class Task(Enum):
 
 
 class Subcommand(NamedTuple):
-    """A built-in subcommand. ``target`` names its click command as ``module:attribute``.
+    """One of our subcommands. ``path`` names its click command within this package, as ``module:attribute``.
 
-    ``--help`` lists the commands of a task in the order of ``place``.
     With ``ends_by_sigint``, Ctrl-C ends the process by that signal. A shell leaves a loop only then.
     """
 
     task: Task
-    place: int
     help: str
-    target: str
+    path: str
     ends_by_sigint: bool = False
 
+    @property
+    def target(self) -> str:
+        """The command's full name for an import."""
+        return f"{__package__}.{self.path}"
 
-_LOCAL_COMMANDS: Final = {
-    "next": Subcommand(
-        Task.SEE, 7, "list the next times an expression or a job is due", "cronstable_daemon.cli.next_runs:next_command"
+
+COMMANDS: Final = {
+    "status": Subcommand(Task.SEE, "show the status of a node's jobs", "remote.list_status:status_command"),
+    "audit": Subcommand(
+        Task.SEE, "say which work of a period is not done, and how to repair it", "remote.history.audit:audit_command"
     ),
-    "init": Subcommand(
-        Task.WRITE, 1, "write a commented starter configuration", "cronstable_daemon.cli.init:init_command"
+    "runs": Subcommand(Task.SEE, "list the recent runs of a job, or of all", "remote.history.runs:runs_command"),
+    "logs": Subcommand(Task.SEE, "show the output of a job's run, live with -f", "remote.logs:logs_command"),
+    "why": Subcommand(Task.SEE, "ask a running node why a job ran, or did not", "remote.why:why_command"),
+    "list": Subcommand(Task.SEE, "list the jobs of a running node", "remote.list_status:list_command"),
+    "next": Subcommand(Task.SEE, "list the next times an expression or a job is due", "remote.next_runs:next_command"),
+    "actions": Subcommand(Task.SEE, "list who has done what, when and why", "remote.history.actions:actions_command"),
+    "run": Subcommand(Task.WORK, "start a job now, or run a past occurrence again", "remote.run:run_command"),
+    "rerun": Subcommand(
+        Task.WORK, "repeat a failed occurrence and the jobs that follow it", "remote.repair.rerun:rerun_command"
     ),
-    "import": Subcommand(
-        Task.WRITE, 2, "convert a crontab or other schedules to YAML", "cronstable_daemon.cli.importers:import_command"
+    "backfill": Subcommand(
+        Task.WORK, "run the occurrences of a range that have not succeeded", "remote.repair.backfill:backfill_command"
+    ),
+    "dismiss": Subcommand(Task.WORK, "give up occurrences that are not done", "remote.repair.dismiss:dismiss_command"),
+    "cancel": Subcommand(Task.WORK, "cancel the active runs of a job", "remote.cancel:cancel_command"),
+    "pause": Subcommand(Task.WORK, "pause the schedules of jobs for a while", "remote.control:pause_command"),
+    "resume": Subcommand(Task.WORK, "resume paused jobs", "remote.control:resume_command"),
+    "mute": Subcommand(Task.WORK, "hold back the alerts of jobs for a while", "remote.mute:mute_command"),
+    "unmute": Subcommand(Task.WORK, "end a mute, and tell what still fails", "remote.mute:unmute_command"),
+    "init": Subcommand(Task.WRITE, "write a commented starter configuration", "init:init_command"),
+    "import": Subcommand(Task.WRITE, "convert a crontab or other schedules to YAML", "importers:import_command"),
+    "explain": Subcommand(Task.WRITE, "explain a cron expression in plain words", "schedule_tools:explain_command"),
+    "diff": Subcommand(Task.WRITE, "compare a node's jobs with a configuration", "remote.diff:diff_command"),
+    "schema": Subcommand(Task.WRITE, "print the JSON Schema of the configuration", "schema:schema_command"),
+    "simulate": Subcommand(Task.WRITE, "test your jobs on simulated nodes, with faults", "simulate:simulate_command"),
+    "test-alert": Subcommand(
+        Task.WRITE, "send a sample through each reporter", "alert_test.command:alert_test_command"
+    ),
+    "try": Subcommand(
+        Task.WRITE, "run a job once on this machine, without a daemon", "trial.command:try_command", ends_by_sigint=True
     ),
     "switch": Subcommand(
-        Task.WRITE,
-        9,
-        "move imported lines out of cron, or back",
-        "cronstable_daemon.cli.crontab_import.switch:switch_command",
+        Task.WRITE, "move imported lines out of cron, or back", "crontab_import.switch:switch_command"
     ),
-    "explain": Subcommand(
-        Task.WRITE,
-        3,
-        "explain a cron expression in plain words",
-        "cronstable_daemon.cli.schedule_tools:explain_command",
+    "health": Subcommand(
+        Task.OPERATE, "check that a node is ready, for probes and scripts", "remote.health:health_command"
     ),
-    "schema": Subcommand(
-        Task.WRITE, 5, "print the JSON Schema of the configuration", "cronstable_daemon.cli.schema:schema_command"
-    ),
-    "test-alert": Subcommand(
-        Task.WRITE,
-        7,
-        "send a sample through each reporter",
-        "cronstable_daemon.cli.alert_test.command:alert_test_command",
-    ),
+    "drain": Subcommand(Task.OPERATE, "make a node hand over and stop leading", "remote.control:drain_command"),
+    "undrain": Subcommand(Task.OPERATE, "let a drained node lead again", "remote.control:undrain_command"),
     "state": Subcommand(
-        Task.OPERATE,
-        4,
-        "inspect, check, back up or migrate a state store",
-        "cronstable_daemon.cli.state.commands:state_command",
+        Task.OPERATE, "inspect, check, back up or migrate a state store", "state.commands:state_command"
     ),
-    "plugins": Subcommand(
-        Task.OPERATE, 5, "list the installed plugins and their health", "cronstable_daemon.cli.plugins:plugins_command"
-    ),
+    "plugins": Subcommand(Task.OPERATE, "list the installed plugins and their health", "plugins:plugins_command"),
     "completion": Subcommand(
-        Task.OPERATE,
-        6,
-        "print the completion script for bash, zsh or fish",
-        "cronstable_daemon.cli.completion:completion_command",
+        Task.OPERATE, "print the completion script for bash, zsh or fish", "completion:completion_command"
     ),
+    "calendar": Subcommand(Task.PLAN, "export a node's upcoming runs as a calendar", "remote.plan:calendar_command"),
+    "pressure": Subcommand(Task.PLAN, "show the minutes in which most jobs start", "remote.plan:pressure_command"),
+    "suggest": Subcommand(Task.PLAN, "suggest quiet times for a new job", "remote.plan:suggest_command"),
+    "duplicates": Subcommand(Task.PLAN, "list jobs that run the same command", "remote.plan:duplicates_command"),
 }
-
-
-def list_commands() -> dict[str, Subcommand]:
-    """Return the built-in subcommands by name. One of a built-in plugin replaces the host's of the same name."""
-    commands = dict(_LOCAL_COMMANDS)
-    for module in filter(is_installed, BUILTIN_COMMANDS):
-        commands |= import_module(module).COMMANDS
-    return commands
+"""Our commands by name, in the order of ``--help``."""

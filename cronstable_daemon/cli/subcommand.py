@@ -1,4 +1,4 @@
-"""Imports and runs a subcommand of the host or of a plugin."""
+"""Imports and runs one of our subcommands, or one of a plugin."""
 
 import difflib
 import os
@@ -12,7 +12,7 @@ from typing import Final
 import click
 
 from cronstable_daemon.cli.help_text import put_examples_first
-from cronstable_daemon.cli.registry import list_commands
+from cronstable_daemon.cli.registry import COMMANDS
 lazy from cronstable.plugin.errors import PluginError
 lazy from cronstable.plugin.manager import load_factory, load_plugins
 
@@ -25,7 +25,7 @@ def invoke(name: str, arguments: Sequence[str]) -> int:
         code = _find_and_run(name, arguments)
     except KeyboardInterrupt:
         code = INTERRUPTED
-    command = list_commands().get(name)
+    command = COMMANDS.get(name)
     if code == INTERRUPTED and command is not None and command.ends_by_sigint:
         with suppress(OSError):  # The reader may have been interrupted too.
             sys.stdout.flush()
@@ -35,9 +35,8 @@ def invoke(name: str, arguments: Sequence[str]) -> int:
 
 
 def _find_and_run(name: str, arguments: Sequence[str]) -> int:
-    builtin = list_commands()
-    if name in builtin:
-        return _run(pkgutil.resolve_name(builtin[name].target), name, arguments)
+    if name in COMMANDS:
+        return _run(pkgutil.resolve_name(COMMANDS[name].target), name, arguments)
 
     plugins = load_plugins(os.environ)
     if name not in plugins.cli_commands:
@@ -45,7 +44,7 @@ def _find_and_run(name: str, arguments: Sequence[str]) -> int:
         if hint is None and name == "validate":
             hint = "use `cronstable --validate-config -c PATH`"
         if hint is None:
-            near = difflib.get_close_matches(name, [*builtin, *plugins.cli_commands], n=1)
+            near = difflib.get_close_matches(name, [*COMMANDS, *plugins.cli_commands], n=1)
             hint = f"did you mean {near[0]!r}?" if near else "'cronstable --help' lists the commands"
         print(f"cronstable: there is no command {name!r}; {hint}", file=sys.stderr)
         return 2

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from click.testing import CliRunner
 
-from cronstable_daemon.cli.registry import list_commands
+from cronstable_daemon.cli.registry import COMMANDS
 from tests.integration.daemon import wait_until
 from tests.integration.forks import Fork
 from tests.live.backends import on_backends
@@ -166,7 +166,7 @@ class Operator:
 
     def invoke(self, node, name, *arguments, code=0):
         """Run a command in this process, and check its exit code."""
-        command = pkgutil.resolve_name(list_commands()[name].target)
+        command = pkgutil.resolve_name(COMMANDS[name].target)
         result = CliRunner().invoke(command, [*arguments, *self.address(node)], standalone_mode=False)
         error = result.exception
         returned = getattr(error, "exit_code", repr(error)) if error else result.return_value or 0

@@ -1,4 +1,4 @@
-"""``cronstable next``. It replaces the host's command, and can also look up a job on a node."""
+"""``cronstable next``, which can look up a job in a configuration or on a node."""
 
 import os
 from datetime import UTC, datetime, tzinfo
@@ -12,17 +12,7 @@ import click
 from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.cron.expression import ClockMark
 from cronstable_daemon.builtin.answers.schedules import OccurrenceJson, PreviewJson
-from cronstable_daemon.cli.next_runs import (
-    JobLookup,
-    OccurrenceQuery,
-    Preview,
-    count_option,
-    json_option,
-    preview_from_config,
-    show_next,
-    start_option,
-    zone_option,
-)
+from cronstable_daemon.cli.next_runs import JobLookup, OccurrenceQuery, Preview, preview_from_config, show_next
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, to_object
 from cronstable_daemon.cli.remote.error_hints import fetch_suggestion
@@ -35,14 +25,14 @@ PAGE_SIZE: Final = 1000
 
 @click.command("next", epilog=EPILOG.replace("--url, --socket and -c", "--url and --socket"))
 @click.argument("what", metavar="EXPRESSION|JOB", nargs=-1, required=True, type=JOB)
-@count_option
-@start_option
-@zone_option
+@click.option("-n", "count", type=click.IntRange(1, 10_000), default=10, show_default=True, help="Times to list.")
+@click.option("--from", "start", metavar="T", help="Start after this time, in the schedule's zone (default: now).")
+@click.option("--tz", "zone", metavar="ZONE", help="The zone of the expression; for a job, the zone to show.")
 @click.option("-c", "--config", metavar="PATH", help="Look up JOB in this configuration instead of on a node.")
 @click.option("--url", metavar="URL", help="The node's address: http://HOST:PORT, https://HOST:PORT or unix:///PATH.")
 @click.option("--socket", metavar="PATH", help="The node's Unix socket.")
 @click.option("--token-file", metavar="FILE", help="A file that holds the API token.")
-@json_option
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON list of RFC 3339 times in UTC.")
 @click.pass_context
 def next_command(
     context: click.Context,

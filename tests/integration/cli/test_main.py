@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cronstable_daemon.cli.registry import list_commands
+from cronstable_daemon.cli.registry import COMMANDS
 
 pytestmark = pytest.mark.slow
 
@@ -81,7 +81,7 @@ for command in sys.argv[1:]:
 
 def test_every_command_has_short_help():
     # This needs a new process. click caches a command's help option, and other tests invoke commands without -h.
-    commands = [*list_commands(), "state gc", "state migrate", "import crontab"]
+    commands = [*COMMANDS, "state gc", "state migrate", "import crontab"]
     output = subprocess.check_output([sys.executable, "-c", PRINT_HELP, *commands], text=True, timeout=100)
     for command, text in zip(commands, output.split("\0")[:-1], strict=True):
         assert text.startswith(f"Usage: cronstable {command}")

@@ -17,7 +17,7 @@ import pytest
 import yaml
 
 from cronstable_daemon.cli.main import run
-from cronstable_daemon.cli.registry import list_commands
+from cronstable_daemon.cli.registry import COMMANDS
 from cronstable_daemon.cli.remote import logs
 from tests.integration.daemon import DEADLINE, Daemon
 
@@ -351,7 +351,7 @@ def test_the_table_has_each_command_that_takes_a_job():
         arguments = [each for each in command.params if isinstance(each, click.Argument)]
         return any("JOB" in (each.metavar or each.name.upper()) or each.type.name == "job" for each in arguments)
 
-    found = {name for name, each in list_commands().items() if takes_job(pkgutil.resolve_name(each.target))}
+    found = {name for name, each in COMMANDS.items() if takes_job(pkgutil.resolve_name(each.target))}
     assert found == {*WITH_A_JOB, "try", "explain", "test-alert"}
 
 

@@ -10,7 +10,7 @@ import pytest
 from cronstable_daemon.cli.help_text import put_examples_first
 from cronstable_daemon.cli.main import _build_parser
 from cronstable_daemon.cli.plugin_commands import list_plugin_commands
-from cronstable_daemon.cli.registry import list_commands
+from cronstable_daemon.cli.registry import COMMANDS
 
 MAX_WORDS = 130
 """The words of a help between its examples and its exit codes. Further details belong after the form feed."""
@@ -27,7 +27,7 @@ def walk(name, command):
 @pytest.fixture(scope="module")
 def commands():
     """The commands and subcommands of this repository by their full names."""
-    tables = (list_commands() | list_plugin_commands()).items()
+    tables = (COMMANDS | list_plugin_commands()).items()
     ours = {name: each.target for name, each in tables if not each.target.startswith("cronstable_extras")}
     return dict(pair for name in ours for pair in walk(name, put_examples_first(pkgutil.resolve_name(ours[name]))))
 

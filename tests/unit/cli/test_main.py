@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cronstable_daemon.cli.main import run
-from cronstable_daemon.cli.registry import list_commands
+from cronstable_daemon.cli.registry import COMMANDS
 
 GOOD = "jobs:\n  - name: a\n    command: 'true'\n    schedule: '* * * * *'\n"
 
@@ -100,9 +100,4 @@ def test_the_help_lists_each_command_once_and_the_daily_ones_first(capsys: pytes
         run(["--help"])
     assert stop.value.code == 0
     listed = re.findall(r"(?m)^  ([a-z][a-z-]*)  ", capsys.readouterr().out)
-    assert (sorted(listed), listed[0]) == (sorted([*list_commands(), "certs", "once", "postgres"]), "status")
-
-
-def test_the_commands_of_a_task_have_different_places() -> None:
-    places = [(command.task, command.place) for command in list_commands().values()]
-    assert len(set(places)) == len(places)
+    assert (sorted(listed), listed[0]) == (sorted([*COMMANDS, "certs", "once", "postgres"]), "status")

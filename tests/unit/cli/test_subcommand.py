@@ -5,7 +5,7 @@ import pytest
 from cronstable.plugin.builtins import COMMAND_NAMES
 from cronstable_daemon.cli import subcommand
 from cronstable_daemon.cli.main import run
-from cronstable_daemon.cli.registry import list_commands
+from cronstable_daemon.cli.registry import COMMANDS
 
 PLUGIN = """
 import click
@@ -58,7 +58,7 @@ def test_plugin_commands_keep_their_options(plugin, capsys):
     assert capsys.readouterr().out == "db\n-h\n"
 
 
-@pytest.mark.parametrize("command", sorted(list_commands()))
+@pytest.mark.parametrize("command", sorted(COMMANDS))
 def test_a_built_in_command_is_found_without_loading_plugins(command, monkeypatch, capsys):
     monkeypatch.setattr(subcommand, "load_plugins", lambda environ: pytest.fail("the plugins were loaded"))
     assert subcommand.invoke(command, ["--help"]) == 0
@@ -66,7 +66,7 @@ def test_a_built_in_command_is_found_without_loading_plugins(command, monkeypatc
 
 
 def test_the_names_of_all_built_in_commands_are_reserved():
-    assert {*list_commands(), "import crontab"} == COMMAND_NAMES
+    assert {*COMMANDS, "import crontab"} == COMMAND_NAMES
 
 
 @pytest.mark.parametrize("command", ["explain", "next"])
