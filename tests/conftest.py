@@ -111,13 +111,13 @@ def released_wheels(build_release: Callable[[str], dict[str, Path]]) -> dict[str
 
 @pytest.fixture
 def no_installed_plugins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hide the plugins that are installed on this machine."""
+    """Hide the plugins that are installed on this machine, except the builtin ones."""
 
     def entry_points(*, group: str) -> list[importlib.metadata.EntryPoint]:
         return [
             entry
             for entry in importlib.metadata.entry_points(group=group)
-            if entry.dist is not None and tmp_path in Path(str(entry.dist.locate_file(""))).parents
+            if entry.dist.name == "cronstable" or tmp_path in Path(str(entry.dist.locate_file(""))).parents
         ]
 
     monkeypatch.setattr(discovery, "entry_points", entry_points)

@@ -2,12 +2,13 @@
 
 import re
 import sys
+from functools import cache
 from pathlib import Path
 from types import ModuleType
 
 from cronstable.api import ConfigFragment, RuleProvider, hookimpl
 from cronstable.plugin import manager
-from cronstable.plugin.discovery import DiscoveredPlugin
+from cronstable.plugin.discovery import DiscoveredPlugin, discover
 
 GUIDE = Path(__file__).parents[1] / "docs/plugins/runners.md"
 MODULE = "rule_under_test"
@@ -19,10 +20,15 @@ def read_guide():
     return re.findall(r"```python\n(.*?)```", section, re.DOTALL)
 
 
+@cache
+def list_builtins():
+    return [found for found in discover(frozenset()) if found.plugin.builtin]
+
+
 def use_module(monkeypatch, module):
     monkeypatch.setitem(sys.modules, MODULE, module)
     info = manager.PluginInfo("acme", "acme-rule", "1.0", MODULE, builtin=False)
-    monkeypatch.setattr(manager, "discover", lambda *_: [DiscoveredPlugin(info, namespace=module)])
+    monkeypatch.setattr(manager, "discover", lambda *_: [*list_builtins(), DiscoveredPlugin(info, namespace=module)])
     return manager.load_plugins({})
 
 

@@ -9,7 +9,6 @@ from typing import Final
 
 from cronstable.cron.phrases import join_words
 from cronstable.plugin import hints
-from cronstable.plugin.builtins import COMMAND_NAMES
 from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.loaded import FeatureName, LoadedPlugin, identify_feature
 from cronstable.plugin.validate import map_key_schemas
@@ -49,7 +48,7 @@ class _OwnNames:
     """The names and keys of this project's plugins, each with its distribution."""
 
     def __init__(self, plugins: Sequence[LoadedPlugin]) -> None:
-        self._owners = {FeatureName(hints.COMMAND, name): "cronstable" for name in COMMAND_NAMES}
+        self._owners = {FeatureName(hints.COMMAND, name): "cronstable" for name in hints.COMMAND_NAMES}
         self._schemas: dict[str, JsonSchema] = {}
         for entry in plugins:
             self._owners |= dict.fromkeys(_list_names(entry), entry.plugin.distribution)

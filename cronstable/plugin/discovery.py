@@ -4,7 +4,7 @@ The entry points come directly from package metadata. stevedore's own list is ca
 distribution, and hides identical entries of two distributions.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from email.parser import HeaderParser
 from importlib.metadata import Distribution, EntryPoint, entry_points
 
@@ -15,6 +15,8 @@ from cronstable.cron.phrases import join_words
 from cronstable.plugin.hookspecs import ENTRY_POINT_GROUP
 
 DISABLED_VARIABLE = "CRONSTABLE_DISABLED_PLUGINS"
+HOST_DISTRIBUTION = "cronstable"
+"""The distribution whose entry points are the built-in plugins."""
 
 
 class PluginInfo(Struct, frozen=True):
@@ -50,15 +52,16 @@ def format_error(error: BaseException) -> str:
 
 
 def discover(disabled: frozenset[str], timer: Callable[[], float] | None = None) -> tuple[DiscoveredPlugin, ...]:
-    """Import all installed plugins and return them sorted by name and distribution. Broken plugins do not raise.
+    """Import all installed plugins, and return them by name and distribution. Broken plugins do not raise.
 
-    If two distributions use the same plugin name, neither is imported.
+    The built-in ones come first, so that the side effects of another import cannot disturb them. If two other
+    distributions use the same plugin name, neither is imported.
     """
     loader = _PluginLoader(disabled, timer)
     loaded = {id(extension.entry_point): extension.plugin for extension in loader.extensions}
     found = []
     for entry in loader.found:
-        error = loader.duplicates.get(entry.name) or entry.error
+        error = entry.error
         namespace = loaded.get(id(entry))
         if entry.name in disabled:
             found.append(DiscoveredPlugin(entry.plugin, disabled=True))
@@ -88,10 +91,10 @@ class _TrackedEntryPoint(EntryPoint):
     error: str | None
     took: float | None
 
-    def __init__(self, entry: EntryPoint, timer: Callable[[], float] | None) -> None:
+    def __init__(self, entry: EntryPoint, origin: Sequence[str], timer: Callable[[], float] | None) -> None:
         super().__init__(entry.name, entry.value, entry.group)
-        name, version = _read_metadata(entry.dist, "Name", "Version")
-        plugin = PluginInfo(entry.name, name, version, entry.value, builtin=False)
+        name, version = origin
+        plugin = PluginInfo(entry.name, name, version, entry.value, builtin=name == HOST_DISTRIBUTION)
         # The base class forbids plain assignment.
         vars(self).update(dist=entry.dist, plugin=plugin, error=None, took=None, _timer=timer)
 
@@ -117,20 +120,23 @@ def _explain_duplicate(name: str, entries: list[_TrackedEntryPoint]) -> str:
 class _PluginLoader(ExtensionManager[object]):
     def __init__(self, disabled: frozenset[str], timer: Callable[[], float] | None) -> None:
         self.found: tuple[_TrackedEntryPoint, ...] = ()
-        self.duplicates: dict[str, str] = {}
         self._disabled = disabled
         self._timer = timer
         # Each entry records its own failure, so stevedore need not log it.
         super().__init__(ENTRY_POINT_GROUP, on_load_failure_callback=lambda *_: None)
 
     def list_entry_points(self) -> list[EntryPoint]:
-        """Return the entry points that are enabled and have a unique name."""
-        entries = [_TrackedEntryPoint(entry, self._timer) for entry in entry_points(group=self.namespace)]
-        entries.sort(key=lambda entry: (entry.name, entry.plugin.distribution, entry.value))
+        """Return the entry points that are enabled and keep their name."""
+        listed = entry_points(group=self.namespace)
+        origins = {each: _read_metadata(each, "Name", "Version") for each in {entry.dist for entry in listed}}
+        entries = [_TrackedEntryPoint(entry, origins[entry.dist], self._timer) for entry in listed]
+        entries.sort(key=lambda entry: (not entry.plugin.builtin, entry.name, entry.plugin.distribution, entry.value))
         self.found = tuple(entries)
         by_name: dict[str, list[_TrackedEntryPoint]] = {}
         for entry in entries:
             by_name.setdefault(entry.name, []).append(entry)
-        self.duplicates = {name: _explain_duplicate(name, same) for name, same in by_name.items() if len(same) > 1}
-        refused = self._disabled.union(self.duplicates)
-        return [entry for entry in entries if entry.name not in refused]
+        for entry in entries:
+            claimants = by_name[entry.name]
+            if len(claimants) > 1 and not entry.plugin.builtin:
+                vars(entry).update(error=_explain_duplicate(entry.name, claimants))
+        return [entry for entry in entries if entry.name not in self._disabled and entry.error is None]

@@ -87,3 +87,11 @@ PATHS: Final[Mapping[str, str]] = MappingProxyType(
 
 FIRST_PARTY: Final = frozenset({"cronstable", *PROVIDERS.values(), *PATHS.values()})
 """The distributions of this project. Their plugins keep a name that another plugin provides too."""
+
+_COMMANDS: Final = """
+actions audit backfill calendar cancel completion diff dismiss drain duplicates explain health import init list logs
+mute next pause plugins pressure rerun resume run runs schema simulate state status suggest switch test-alert try
+undrain unmute why
+"""
+COMMAND_NAMES: Final = frozenset({*_COMMANDS.split(), "import crontab"})
+"""The names of the daemon's commands, which no plugin can have. A test compares them with the daemon's table."""

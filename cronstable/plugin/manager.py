@@ -16,12 +16,10 @@ import msgspec
 import pluggy
 from msgspec import Struct
 
-from cronstable import __version__
 from cronstable.cron.phrases import join_words
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin import hints, hookspecs
-from cronstable.plugin.builtins import BUILTIN_MODULES, BUILTIN_PARTS, get_plugin_name, is_installed
 from cronstable.plugin.conflicts import KEY, resolve_conflicts
 from cronstable.plugin.descriptors import (
     CalendarSource,
@@ -72,7 +70,7 @@ class PluginHealth(Struct, frozen=True):
 
 
 class Plugins(Struct, frozen=True):
-    """The features of all usable plugins: built-in plugins first, then third-party plugins by name.
+    """The features of all usable plugins: built-in plugins first, and each group by name.
 
     ``unknown_disabled`` lists the names in CRONSTABLE_DISABLED_PLUGINS that match no plugin.
     """
@@ -143,9 +141,8 @@ def load_plugins(
     *,
     timer: Callable[[], float] | None = None,
     trace_to: TextIO | None = None,
-    builtins: tuple[str, ...] = BUILTIN_MODULES,
 ) -> Plugins:
-    """Load and validate all built-in and installed plugins. Record failures in ``health`` instead of raising.
+    """Load and validate all installed plugins. Record failures in ``health`` instead of raising.
 
     If CRONSTABLE_TRACE_PLUGINS is set and not ``0``, write a trace to ``trace_to`` (default: stderr). The trace
     includes import times if there is a ``timer``, which returns seconds.
@@ -153,11 +150,7 @@ def load_plugins(
     disabled = frozenset(filter(None, map(str.strip, environ.get(DISABLED_VARIABLE, "").split(","))))
     catalogue = _PluginManager(hookspecs.PROJECT)
     catalogue.add_hookspecs(hookspecs)
-    found = [_import_builtin(module, disabled, timer) for module in builtins if is_installed(module)]
-    loaded = [_load(catalogue, entry) for entry in found]
-    # Import third-party plugins last, so that their side effects cannot disturb the built-in ones.
-    third_parties = discover(disabled, timer)
-    loaded += [_load(catalogue, entry) for entry in third_parties]
+    loaded = [_load(catalogue, entry) for entry in discover(disabled, timer)]
     resolve_conflicts(loaded)
     if environ.get(TRACE_VARIABLE, "0") not in ("", "0"):
         _trace(loaded, trace_to or sys.stderr)
@@ -184,29 +177,6 @@ class _PluginManager(pluggy.PluginManager):
         if isinstance(plugin, ModuleType) and name in vars(plugin) and not inspect.isroutine(vars(plugin)[name]):
             return None
         return super().parse_hookimpl_opts(plugin, name)
-
-
-def _import_builtin(module: str, disabled: frozenset[str], timer: Callable[[], float] | None) -> DiscoveredPlugin:
-    plugin = PluginInfo(get_plugin_name(module), "cronstable", __version__, module, builtin=True)
-    if plugin.name in disabled:
-        return DiscoveredPlugin(plugin, disabled=True)
-    begin = timer() if timer else 0.0
-    try:
-        namespace = _import_with_part(module)
-    except Exception as error:  # noqa: BLE001  # such as a missing dependency
-        return DiscoveredPlugin(plugin, error=format_error(error))
-    return DiscoveredPlugin(plugin, namespace=namespace, took=timer() - begin if timer else None)
-
-
-def _import_with_part(name: str) -> ModuleType:
-    """Import a built-in plugin. If it has a part, return one module with the hooks of both."""
-    module = importlib.import_module(name)
-    part = BUILTIN_PARTS.get(name)
-    if part is None or not is_installed(part):
-        return module
-    joined = ModuleType(name)
-    vars(joined).update(vars(importlib.import_module(part)) | vars(module))
-    return joined
 
 
 def _load(catalogue: pluggy.PluginManager, found: DiscoveredPlugin) -> LoadedPlugin:

@@ -69,7 +69,7 @@ async def elect():
 
 names = [f"{m.__name__}.{name}" for m in (api, cluster, leadership) for name in m.__all__ if hasattr(m, name)]
 found = {
-    "plugin_errors": [each.error for each in PLUGINS.health if each.error],
+    "plugin_errors": [each.error for each in PLUGINS.health if each.error and "_daemon." not in each.plugin.module],
     "backends": sorted(PLUGINS.election_backends),
     "valid": [validate("node", schedule).config is not None for schedule in ("0 2 * * *", "61 2 * * *")],
     "names": names,

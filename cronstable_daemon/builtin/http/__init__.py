@@ -1,7 +1,6 @@
 """The ``http`` runner, which sends a request instead of running a command. Start at ``runner.py``.
 
 This module has the schema and the hook. The others are imported only if a job uses the runner.
-The runner is listed and disabled as a part of the plugin ``builtin.jobs``.
 """
 
 from collections.abc import Iterable

@@ -195,7 +195,8 @@ def test_another_plugin_cannot_take_a_key(load_jobs, monkeypatch, path):
         DiscoveredPlugin(manager.PluginInfo(name, f"cronstable-{name}", "1", name, builtin=False), namespace=hooks)
         for name, hooks in (("acme", Other()), ("flow", cronstable_flow))
     ]
-    monkeypatch.setattr(manager, "discover", lambda *_: found)
+    builtins = [each for each in manager.discover(frozenset()) if each.plugin.builtin]
+    monkeypatch.setattr(manager, "discover", lambda *_: [*builtins, *found])
     plugins = manager.load_plugins({})
     (warning,) = plugins.list_warnings()
     assert f"cannot be used: the configuration key {path!r} belongs to cronstable-flow" in warning

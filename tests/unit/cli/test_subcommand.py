@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.plugin.builtins import COMMAND_NAMES
+from cronstable.plugin.hints import COMMAND_NAMES
 from cronstable_daemon.cli import subcommand
 from cronstable_daemon.cli.main import run
 from cronstable_daemon.cli.registry import COMMANDS

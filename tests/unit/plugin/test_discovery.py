@@ -8,6 +8,8 @@ import pytest
 from cronstable.plugin import discovery
 from cronstable.plugin.discovery import DiscoveredPlugin, discover
 
+pytestmark = pytest.mark.usefixtures("no_builtins")
+
 
 def found(name: str, disabled: frozenset[str] = frozenset()) -> DiscoveredPlugin:
     (one,) = [entry for entry in discover(disabled) if entry.plugin.name == name]

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from cronstable import __version__
 from cronstable.api import PluginError
 from cronstable.plugin import hints
 from cronstable.plugin.manager import KEY, PluginHealth, PluginInfo, Plugins, Provided, load_factory, load_plugins
+
+pytestmark = pytest.mark.usefixtures("no_builtins")
 
 INSTALL_KV = re.compile(r"cronstable-kv provides it; install it with: .*pip install .*/plugins/cronstable-kv'?")
 
@@ -45,7 +46,7 @@ def backend(name: str, module: str = "acme_riak") -> str:
 
 
 def load(environ: dict[str, str] | None = None, **kwargs: object) -> Plugins:
-    return load_plugins(environ or {}, builtins=(), **kwargs)
+    return load_plugins(environ or {}, **kwargs)
 
 
 def health(plugins: Plugins, name: str) -> PluginHealth:
@@ -235,27 +236,6 @@ def test_two_owners_of_one_key_are_both_refused(install) -> None:
     plugins = load()
     assert "configuration key 'jobs[].team' is provided by acme-a" in error(plugins, "acme-a")
     assert plugins.fragments == ()
-
-
-def test_a_third_party_that_claims_what_a_builtin_provides_leaves_the_builtin_in_place(install) -> None:
-    own = install("acme-own", backend("riak"), name="unlisted")
-    install("acme-thief", backend("riak"), name="thief")
-    plugins = load_plugins({"CRONSTABLE_DISABLED_PLUGINS": "unlisted"}, builtins=(own,))
-    assert plugins.election_backends["riak"].plugin == PluginInfo(own, "cronstable", __version__, own, builtin=True)
-    assert "the election backend 'riak' belongs to cronstable;" in error(plugins, "thief")
-
-
-def test_builtins_are_read_before_any_third_party_is_imported(install) -> None:
-    own = install("acme-own", backend("riak"), name="unlisted")
-    install("acme-late", "import sys\nassert 'acme_own' in sys.modules", name="late")
-    plugins = load_plugins({"CRONSTABLE_DISABLED_PLUGINS": "unlisted"}, builtins=(own,))
-    assert error(plugins, "late").startswith("it implements no hook")
-    assert plugins.health[0].plugin.builtin
-
-
-def test_a_builtin_whose_dependency_is_missing_is_reported_like_any_other(install) -> None:
-    plugins = load_plugins({}, builtins=("acme_gone",))
-    assert plugins.health[0].error == "ModuleNotFoundError: No module named 'acme_gone'"
 
 
 def test_disabled_plugins_are_listed_and_provide_nothing(install) -> None:

@@ -5,6 +5,8 @@ import pytest
 from cronstable.api import Problem
 from cronstable.plugin.manager import load_plugins
 
+pytestmark = pytest.mark.usefixtures("no_builtins")
+
 WRAPPER = "wrapper=True"
 
 
@@ -21,7 +23,7 @@ def add(install):
 
 
 def check(config=None):
-    plugins = load_plugins({}, builtins=())
+    plugins = load_plugins({})
     assert list(plugins.list_warnings()) == []
     return [f"{plugin.name}: {problem.message}" for plugin, problem in plugins.check_config(config or {})]
 
@@ -114,7 +116,7 @@ def test_a_failing_wrapper_names_its_plugin_and_loses_no_problem(add, body, caus
 def test_a_wrapper_cannot_hide_a_failure(add):
     add("va", WRAPPER, "yield | return []")
     add("vb", body="raise KeyError(1)")
-    ((plugin, problem),) = load_plugins({}, builtins=()).check_config({})
+    ((plugin, problem),) = load_plugins({}).check_config({})
     assert plugin.name == "vb"
     assert "CRONSTABLE_DISABLED_PLUGINS=vb" in problem.hint
 
@@ -122,7 +124,7 @@ def test_a_wrapper_cannot_hide_a_failure(add):
 def test_the_validator_of_a_broken_plugin_is_not_called(add):
     add("va", WRAPPER, "return []")
     add("vb")
-    plugins = load_plugins({}, builtins=())
+    plugins = load_plugins({})
     assert "generator" in plugins.health[0].error
     assert [plugin.name for plugin, _ in plugins.check_config({})] == ["vb"]
 
@@ -132,5 +134,5 @@ def test_the_wrapper_of_the_reference_turns_advisories_into_errors(add, install,
     section = page.split("### Order and wrappers")[1]
     install("strict", section.split("```")[1].removeprefix("python"))
     add("va", body="return [Problem((), 'any', severity) for severity in Severity]")
-    found = [(plugin.name, problem.severity) for plugin, problem in load_plugins({}, builtins=()).check_config({})]
+    found = [(plugin.name, problem.severity) for plugin, problem in load_plugins({}).check_config({})]
     assert found == [("va", "error"), ("strict", "error"), ("va", "note")]

@@ -8,15 +8,16 @@ import pytest
 
 from cronstable.plugin import manager
 from cronstable.plugin.discovery import DiscoveredPlugin, PluginInfo
+from tests.rule_plugins import list_builtins
 
 
 def install(monkeypatch, source):
-    """Make ``source`` the only installed plugin. Its module and its entry point are named ``planted``."""
+    """Make ``source`` the only foreign plugin. Its module and its entry point are named ``planted``."""
     module = ModuleType("planted")
     exec(source, vars(module))
     monkeypatch.setitem(sys.modules, "planted", module)
     found = DiscoveredPlugin(PluginInfo("planted", "acme", "1", "planted", builtin=False), namespace=module)
-    monkeypatch.setattr(manager, "discover", lambda *_: (found,))
+    monkeypatch.setattr(manager, "discover", lambda *_: (*list_builtins(), found))
 
 
 def list_cases(faults):
