@@ -2,7 +2,7 @@
 
 Several daemons can share a state directory. In one deployment, each would take the other's jobs for removed ones. So
 each deployment has an owner file, which describes the configuration that uses it. A running daemon locks that file.
-``daemon/README.md`` has the limits.
+``lifecycle/README.md`` has the limits.
 """
 
 import fcntl

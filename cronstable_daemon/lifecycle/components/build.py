@@ -7,7 +7,7 @@ from cronstable_daemon.lifecycle.dependencies import Dependencies
 
 
 def build_components(first: LoadResult, config: Config, deps: Dependencies) -> Components:
-    """Build each component after those that it needs. daemon/README.md lists the few exceptions."""
+    """Build each component after those that it needs. lifecycle/README.md lists the few exceptions."""
     parts = Components()
     base.build_base(parts, config, deps)
     base.build_history(parts, deps)

@@ -1,4 +1,4 @@
-"""Keeps what a backfill has seen of the runs that it starts or waits for. See repairs/README.md."""
+"""Keeps what a backfill has seen of the runs that it starts or waits for. See features/repairs/README.md."""
 
 import hashlib
 import json
