@@ -1,6 +1,7 @@
 """Plays one story on virtual time, and asks the API about it. Never record over answers.jsonl.
 
-A release's folder has the answers of its commit. Export that commit as the folder's record.py says, and then run:
+A release's folder has the answers of its commit. Export that commit as the folder's record.py says. Then check out the
+commit that has added the answers, and run this script there:
 
     PYTHONPATH=/tmp/release .venv/bin/python tests/compatibility/answers.py > NEW_FILE
 """

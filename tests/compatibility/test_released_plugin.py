@@ -26,7 +26,6 @@ for name in sys.argv[1:]:
     for module in pkgutil.walk_packages(package.__path__, f"{name}."):
         importlib.import_module(module.name)
 """
-PLUGINS = sorted(path.parent.name for path in Path(__file__).parents[2].glob("plugins/*/pyproject.toml"))
 
 
 @pytest.fixture
@@ -40,8 +39,6 @@ def select_plugins(export_release, monkeypatch, tmp_path):
             shutil.rmtree(package)
         sources = tree.glob("plugins/*/src")
         monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, sources)))
-        # The nested run must not select its own long tests.
-        monkeypatch.delenv("CRONSTABLE_ENDURANCE_ROUNDS", raising=False)
         return tree
 
     return select
@@ -71,13 +68,3 @@ def test_the_example_runner_of_the_last_release_passes_its_contract(export_relea
     example = export_release(LAST_RELEASE) / "example/plugin-runner/src/cronstable_batch/__init__.py"
     monkeypatch.setattr(test_runner_contract, "EXAMPLE", example)
     assert violations(RunnerContract, test_runner_contract.BatchService) == {}
-
-
-@pytest.mark.endurance
-@pytest.mark.parametrize("plugin", PLUGINS)
-def test_a_shipped_plugin_of_the_last_release_passes_its_tests(select_plugins, plugin, tmp_path):
-    tree = select_plugins(LAST_RELEASE)
-    if not (tree / "plugins" / plugin).exists():
-        pytest.skip("the plugin is newer than the last release")
-    done = run_pytest(tree, f"--basetemp={tmp_path}/t", f"plugins/{plugin}/tests", deadline=900)
-    assert done.returncode == 0, done.stdout

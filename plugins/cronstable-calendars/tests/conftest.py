@@ -14,7 +14,8 @@ NOW = datetime(2026, 12, 1, tzinfo=UTC).timestamp()
 @pytest.fixture(scope="session")
 def installed_plugins():
     """Load only this plugin and the built-in ones, so that no test depends on another."""
-    others = entry_points(group="cronstable.plugins").names - {"calendars"}
+    installed = entry_points(group="cronstable.plugins").names
+    others = [name for name in installed if name != "calendars" and not name.startswith("builtin.")]
     return load_plugins({"CRONSTABLE_DISABLED_PLUGINS": ",".join(others)})
 
 

@@ -12,7 +12,8 @@ from cronstable.testing.admission import NOW
 @pytest.fixture(scope="session")
 def installed_plugins():
     """Load only this plugin and the built-in ones, so that no test depends on another."""
-    others = entry_points(group="cronstable.plugins").names - {"flow"}
+    installed = entry_points(group="cronstable.plugins").names
+    others = [name for name in installed if name != "flow" and not name.startswith("builtin.")]
     return load_plugins({"CRONSTABLE_DISABLED_PLUGINS": ",".join(others)})
 
 

@@ -1,6 +1,7 @@
 """Plays the stories that leave the new fields of 2.10 in a store, on virtual time. Never record over additions.json.
 
-Commit 3ad36d14 wrote that file. Export it as record.py says, and then run:
+Commit 3ad36d14 wrote that file. Export it as record.py says. Then check out the commit that has added the file, and
+run:
 
     export PYTHONPATH=/tmp/release$(printf ':%s' /tmp/release/plugins/*/src)
     .venv/bin/python tests/compatibility/release_2_10/additions.py > NEW_FILE

@@ -1,6 +1,7 @@
 """Plays the stories that leave the new fields of 2.9 in a store, on virtual time. Never record over additions.json.
 
-Commit b729764d wrote that file. Export it as record.py says, and then run:
+Commit b729764d wrote that file. Export it as record.py says. Then check out the commit that has added the file, and
+run:
 
     PYTHONPATH=/tmp/release .venv/bin/python tests/compatibility/release_2_9/additions.py > NEW_FILE
 

@@ -288,7 +288,8 @@ def play(plane, tmp_path):
 @pytest.fixture(scope="session")
 def installed_plugins():
     """Load only this plugin and the built-in ones, so that no test depends on another."""
-    others = entry_points(group="cronstable.plugins").names - {"kubernetes"}
+    installed = entry_points(group="cronstable.plugins").names
+    others = [name for name in installed if name != "kubernetes" and not name.startswith("builtin.")]
     return load_plugins({"CRONSTABLE_DISABLED_PLUGINS": ",".join(others)})
 
 
