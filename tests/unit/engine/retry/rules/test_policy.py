@@ -264,10 +264,10 @@ def test_in_any_order_of_events_no_budget_is_exceeded_and_one_attempt_at_most_is
             assert before.waiting is not None
             assert sequence is not None
             assert sequence.waiting is None, "what is launched is not waited for as well"
-            assert action.attempt <= THREE.maximum
+            assert action.attempt == before.waiting.attempt
         if isinstance(action, Arm):
             assert before is None or before.waiting is None
-            assert action.wait.attempt <= THREE.maximum
+            assert action.wait.attempt in (1, 2, 3, 6, 7, 8), "attempt 5 begins the round of a rerun"
         if isinstance(action, Arm | Defer):
             assert sequence is not None
             assert sequence.waiting == action.wait
