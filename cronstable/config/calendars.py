@@ -21,8 +21,8 @@ from cronstable.cron.lengths import DAY
 from cronstable.model.finding import KeyPath, Problem, ProblemKind, Severity
 from cronstable.model.job import Json
 from cronstable.model.printable import is_printable
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.calendar_source import CalendarDates
-from cronstable.plugin.discovery import format_error
 from cronstable.plugin.errors import FactoryError, InvalidSettings, PluginError
 from cronstable.plugin.hints import CALENDAR_SOURCE
 from cronstable.plugin.manager import Plugins, load_factory
@@ -132,7 +132,7 @@ class Calendars(Struct):
             problems = describe_plugin_failure((), source.plugin, error)
         except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
             hint = f"report it to the authors of {source.plugin.distribution}"
-            problems = [Problem((), f"plugin {source.plugin} failed: {format_error(error)}", hint=hint)]
+            problems = [Problem((), f"plugin {source.plugin} failed: {describe_bug(error)}", hint=hint)]
         self._report(document, (context.name, key), problems, source.plugin.distribution)
         return calendar
 

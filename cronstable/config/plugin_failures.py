@@ -2,7 +2,8 @@
 
 from cronstable.config.problems import MachineProblem, prefix_paths
 from cronstable.model.finding import KeyPath, Problem
-from cronstable.plugin.discovery import PluginInfo, format_error
+from cronstable.plugin.bugs import describe_bug
+from cronstable.plugin.discovery import PluginInfo
 from cronstable.plugin.errors import FactoryError, InvalidSettings
 
 
@@ -20,10 +21,12 @@ def describe_plugin_failure(path: KeyPath, plugin: PluginInfo, error: BaseExcept
         case FactoryError():
             problems = [Problem(path, str(error), hint=hint)]
         case ImportError() | SyntaxError(filename=str()):
-            problems = [Problem(path, f"plugin {plugin} cannot be used: {format_error(error)}", hint=hint)]
+            problems = [Problem(path, f"plugin {plugin} cannot be used: {describe_bug(error)}", hint=hint)]
         case _:
             # The text of another exception may quote a secret.
-            problems = [Problem(path, f"plugin {plugin} failed on this section: {type(error).__name__}")]
+            problems = [
+                Problem(path, f"plugin {plugin} failed on this section: {describe_bug(error, with_text=False)}")
+            ]
     if library is None:
         return problems
     subject = f"{library}, which plugin {plugin} needs"

@@ -7,6 +7,7 @@ import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Full, Grant, HeldTerm, Span, StoreUnavailable, Unknown
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.contract.lease_store import ClaimLog, StartKeys
 lazy from cronstable.plugin.contract.host import Host
 
@@ -115,7 +116,7 @@ class FencedClaimLog:
                 reason = str(error)
             except Exception as error:
                 # A bug in the store may lose a claim but must not stop the daemon.
-                reason = f"{type(error).__name__}: {error}"[:200]
+                reason = describe_bug(error).summary[:200]
                 if reason not in self._logged_bugs and len(self._logged_bugs) < 20:
                     self._logged_bugs.add(reason)
                     self._host.log.error("cluster: a bug in the claim log of the store", exc_info=error)

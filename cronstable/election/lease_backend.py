@@ -49,6 +49,7 @@ from cronstable.election.seen_writes import HasSeenWrites
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.cluster_view import ClusterView, LeaseView
 from cronstable.model.lease import Grant, HeldTerm, Holder, Observation, Seen, StoreUnavailable, Vacant
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.contract.election import ElectionContext, LeaseField
 from cronstable.plugin.contract.lease_store import ClaimLog, Claims, LeaseStore, RebootMarks, SupportsClose
 from cronstable.plugin.contract.system import Started
@@ -96,6 +97,7 @@ class LeaseBackend:
         describe: Callable[[str], str] | None = None,
     ) -> None:
         self._store = store
+        self._driver_errors: tuple[type[Exception], ...] = ()
         self._context = context
         self._host = host
         self._timing = timing
@@ -304,7 +306,10 @@ class LeaseBackend:
             with anyio.fail_after(CLOSE_TIMEOUT, shield=True):
                 await self._store.aclose()
         except Exception as error:  # noqa: BLE001 - a store's failure must not stop a reload or a shutdown
-            reason = str(error) or type(error).__name__
+            if isinstance(error, (StoreUnavailable, OSError, *self._driver_errors)):
+                reason = str(error) or type(error).__name__
+            else:
+                reason = str(describe_bug(error))
             self._host.log.warning("cluster: the %s store was not closed: %s", self._context.backend, reason)
 
     async def _run_first_round(self) -> None:
@@ -381,8 +386,9 @@ class LeaseBackend:
             except StoreUnavailable as error:
                 return RequestFailed(redact_urls(str(error)) or "the store is unavailable")
             except Exception as error:  # noqa: BLE001 - a bug in the store must not stop the daemon
-                self._log.log_bug(error)
-                return RequestFailed(redact_urls(f"{type(error).__name__}: {error}"))
+                summary = describe_bug(error).summary
+                self._log.log_bug(error, summary[:200])
+                return RequestFailed(redact_urls(summary))
         if cut is not None and cut < request.by:
             return WatchCancelled()
         return RequestFailed(f"no answer within {min(timeout, self._timing.op_timeout):.3g} s")
@@ -535,9 +541,8 @@ class ElectionLog:
             self._suppressed.pop("round", None)
             self._host.log.info("cluster: %s election rounds work again", self._backend)
 
-    def log_bug(self, error: Exception) -> None:
+    def log_bug(self, error: Exception, summary: str) -> None:
         """Log the traceback of an unexpected store exception, once for each distinct error."""
-        summary = f"{type(error).__name__}: {error}"[:200]
         if summary not in self._logged_bugs and len(self._logged_bugs) < 20:
             self._logged_bugs.add(summary)
             self._host.log.error(

@@ -17,6 +17,8 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.job import Json
+from cronstable.model.lease import StoreUnavailable
+from cronstable.plugin.bugs import Bug, describe_bug, unwrap_group
 from cronstable.plugin.contract.election import (
     Adjustable,
     Election,
@@ -30,6 +32,7 @@ from cronstable.plugin.contract.election import (
 )
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.lease_store import Claims, HasClaimLog
+from cronstable.plugin.errors import InvalidSettings, PluginError
 from cronstable.system.event_bus import EventBus
 from cronstable.system.wakeup import EventWakeup
 
@@ -50,7 +53,15 @@ MakeElection = Callable[[ClusterConfig, ElectionContext, Host], Election]
 
 
 class StartFailed(Exception):
-    """The election backend could not be started; the message is for the operator."""
+    """The election backend could not be started. The reason is the plugin's exception in ``__cause__``, or the text."""
+
+
+def _describe(error: BaseException) -> Bug:
+    """Describe an election's error. An outage or a wrong setting is no bug, and keeps its plain words."""
+    member = unwrap_group(error)
+    if isinstance(member, StartFailed | StoreUnavailable | InvalidSettings | PluginError | OSError):
+        return Bug(str(member) or type(member).__name__, place=None)
+    return describe_bug(error)
 
 
 class _RunningElection(Struct, eq=False):
@@ -291,8 +302,9 @@ class ClusterManager:
         try:
             await self._start(config, election if election is not None else self._create(config))
         except StartFailed as error:
-            self._error = str(error)
-            self._log.error("cluster: the %s backend did not start: %s", config.backend.name, error)
+            reason = _describe(error.__cause__ or error)
+            self._error = reason.summary
+            self._log.error("cluster: the %s backend did not start: %s", config.backend.name, reason)
 
     def keeps(self, config: ClusterConfig | None) -> bool:
         """Return True if ``reconcile(config)`` would not stop a running election."""
@@ -320,7 +332,7 @@ class ClusterManager:
             with anyio.fail_after(FILE_CHECK_TIMEOUT):
                 await election.rehearse()
         except Exception as error:  # noqa: BLE001 - after any plugin error, keep the running election
-            why = f"the edited cluster section is not in force, the old one stays: {str(error) or type(error).__name__}"
+            why = f"the edited cluster section is not in force, the old one stays: {_describe(error)}"
             if why != self._postponed:
                 self._log.warning("cluster: %s (retrying every minute)", why)
             self._postponed = why
@@ -343,7 +355,7 @@ class ClusterManager:
         try:
             return self._make(config, context, self._host)
         except Exception as error:  # noqa: BLE001 - a plugin factory's error is reported by _start
-            failed = StartFailed(str(error) or type(error).__name__)
+            failed = StartFailed()
             failed.__cause__ = error
             return failed
 
@@ -380,7 +392,7 @@ class ClusterManager:
             raise
         except Exception as error:
             if not ready.done:
-                raise StartFailed(str(error) or type(error).__name__) from error
+                raise StartFailed() from error
             self._log.exception("cluster: the %s election failed", running.config.backend.name)
         finally:
             running.ended.set()

@@ -6,6 +6,7 @@ import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, StoreUnavailable
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.contract.lease_store import RebootMarks
 lazy from cronstable.plugin.contract.host import Host
 
@@ -83,7 +84,7 @@ class ClusterRebootMarks:
             except StoreUnavailable as error:
                 failure = str(error)
             except Exception as error:  # noqa: BLE001 - a store's bug must not end the election
-                failure = f"{type(error).__name__}: {error}"
+                failure = str(describe_bug(error))
         self._next_read = self._host.clock.now().boot + (MARKS_CACHE_TTL if failure is None else MARKS_RETRY_DELAY)
         return failure
 

@@ -12,6 +12,7 @@ from msgspec import Struct
 from stevedore.extension import ExtensionManager
 
 from cronstable.cron.phrases import join_words
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.hookspecs import ENTRY_POINT_GROUP
 
 DISABLED_VARIABLE = "CRONSTABLE_DISABLED_PLUGINS"
@@ -43,12 +44,6 @@ class DiscoveredPlugin(Struct, frozen=True):
     namespace: object | None = None
     error: str | None = None
     took: float | None = None
-
-
-def format_error(error: BaseException) -> str:
-    """Return an exception's type and message on one line."""
-    text = " ".join(str(error).split())
-    return f"{type(error).__name__}: {text}" if text else type(error).__name__
 
 
 def discover(disabled: frozenset[str], timer: Callable[[], float] | None = None) -> tuple[DiscoveredPlugin, ...]:
@@ -105,7 +100,7 @@ class _TrackedEntryPoint(EntryPoint):
         try:
             return super().load()
         except (Exception, SystemExit) as error:  # third-party code can raise anything
-            vars(self).update(error=format_error(error))
+            vars(self).update(error=str(describe_bug(error)))
             raise ImportError(str(error)) from error
         finally:
             if timer:

@@ -20,6 +20,7 @@ from cronstable.cron.phrases import join_words
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin import hints, hookspecs
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.conflicts import KEY, resolve_conflicts
 from cronstable.plugin.descriptors import (
     CalendarSource,
@@ -35,7 +36,7 @@ from cronstable.plugin.descriptors import (
     ServiceProvider,
     StateStoreBackend,
 )
-from cronstable.plugin.discovery import DISABLED_VARIABLE, DiscoveredPlugin, PluginInfo, discover, format_error
+from cronstable.plugin.discovery import DISABLED_VARIABLE, DiscoveredPlugin, PluginInfo, discover
 from cronstable.plugin.errors import FactoryError, PluginError
 from cronstable.plugin.loaded import YIELDS, LoadedPlugin, identify_feature
 from cronstable.plugin.validate import check, is_first_party, validate_schemas
@@ -165,7 +166,7 @@ def load_factory[T](target: str, provided: Provided[T]) -> Callable[..., object]
         for attribute in attributes.split("."):
             found = getattr(found, attribute)
     except (Exception, SystemExit) as error:  # third-party code can raise anything
-        raise FactoryError(str(provided.plugin), target, f"did not load: {format_error(error)}") from error
+        raise FactoryError(str(provided.plugin), target, f"did not load: {describe_bug(error)}") from error
     if not callable(found):
         raise FactoryError(str(provided.plugin), target, "is not callable")
     return found
@@ -194,7 +195,7 @@ def _load(catalogue: pluggy.PluginManager, found: DiscoveredPlugin) -> LoadedPlu
             for implementation in implementations:
                 _call_hook(hook, implementation, loaded)
     except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
-        loaded.error = str(error) if isinstance(error, PluginError) else format_error(error)
+        loaded.error = str(error if isinstance(error, PluginError) else describe_bug(error))
         # pluggy keeps a plugin whose validation failed, and would go on calling it.
         if catalogue.has_plugin(name):
             catalogue.unregister(name=name)

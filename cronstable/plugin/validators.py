@@ -13,7 +13,8 @@ from typing import Final, cast
 import pluggy
 
 from cronstable.model.finding import Problem
-from cronstable.plugin.discovery import DISABLED_VARIABLE, PluginInfo, format_error
+from cronstable.plugin.bugs import describe_bug
+from cronstable.plugin.discovery import DISABLED_VARIABLE, PluginInfo
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.hookspecs import CHECK_CONFIG, CHECK_JOBS, PROJECT, hookimpl
 
@@ -98,7 +99,7 @@ class _BlameTracker:
             yield
         except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
             self._on_failure(plugin, error)
-            failed = f"the check of plugin {plugin} failed: {format_error(error)}"
+            failed = f"the check of plugin {plugin} failed: {describe_bug(error)}"
             hint = f"report it to the authors of {plugin.distribution}, or set {DISABLED_VARIABLE}={plugin.name}"
             self.failures.append(self.assign(plugin, Problem(path=(), message=failed, hint=hint)))
             problems.append(self.failures[-1])

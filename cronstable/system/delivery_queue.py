@@ -8,6 +8,7 @@ import anyio
 from anyio.abc import TaskGroup
 
 from cronstable.model.clock import Clock, Seconds
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.errors import NotDelivered
 from cronstable.system.resource_limits import is_resource_limit
 
@@ -155,4 +156,6 @@ class DeliveryQueue:
 def _describe(error: Exception) -> str:
     if isinstance(error, NotDelivered):
         return str(error)
-    return "no answer in time" if isinstance(error, TimeoutError) else type(error).__name__
+    if isinstance(error, OSError):
+        return "no answer in time" if isinstance(error, TimeoutError) else type(error).__name__
+    return str(describe_bug(error, with_text=False))

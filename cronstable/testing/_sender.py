@@ -20,6 +20,7 @@ from cronstable.config import format_findings
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.messages.notifier_calls import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
 from cronstable.offline_host import OfflineHost
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.manager import Plugins, load_factory
 from cronstable.system.clock import SystemClock
 from cronstable.testing._loading import drop_other_checks, explain_missing, load_installed, load_texts
@@ -163,7 +164,7 @@ async def open_sender(
             return cast(Notifier, await real.threads.run(partial(factory, settings, host), timeout=CREATE_TIMEOUT))
         except Exception as error:
             remedy = "It runs in a thread without an event loop, so connect in `send`"
-            raise AssertionError(f"factory(settings, host) raised {error!r}. {remedy}.") from error
+            raise AssertionError(f"factory(settings, host) raised {describe_bug(error)}. {remedy}.") from error
 
     # A notifier's own client must not ask this machine's proxy for the receiver.
     with _capture_log() as log, patch.dict(os.environ, no_proxy="127.0.0.1"):

@@ -11,6 +11,7 @@ import anyio.lowlevel
 from cronstable.leadership import CasStore
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import StoreUnavailable
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.errors import InvalidSettings, PluginError
 from cronstable.system.clock import SystemClock
 from cronstable.testing.history import record_event
@@ -91,7 +92,7 @@ def translate_errors(store: CasStore) -> Iterator[None]:
         raise StoreUnavailable(repr(error)) from error
     except Exception as error:
         raise AssertionError(
-            f"The store raised {error!r:.200}. If that is the driver's, add it to `errors`."
+            f"The store raised {describe_bug(error)}. If that is the driver's, add it to `errors`."
         ) from error
 
 

@@ -11,6 +11,7 @@ from msgspec import structs
 from cronstable.config.schema import compose
 from cronstable.config.validation.validate import Validator
 from cronstable.model.finding import Finding, Problem
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.manager import PluginInfo, Plugins
 from cronstable.plugin.validators import ARGUMENT_BY_HOOK, Validators
 from cronstable.testing._loading import drop_other_checks, explain_missing, load_installed, load_texts
@@ -82,7 +83,8 @@ class _Recorder:
     def _fail(self, plugin: PluginInfo, error: BaseException) -> None:
         if plugin.name == self.name:
             remedy = "Yield a Problem or nothing for this input, and change nothing in it"
-            raise AssertionError(f"The check raised {error!r}, which refuses the configuration. {remedy}.") from error
+            bug = describe_bug(error)
+            raise AssertionError(f"The check raised {bug}, which refuses the configuration. {remedy}.") from error
 
 
 def _find_usable(plugins: Plugins, name: str) -> PluginInfo | None:

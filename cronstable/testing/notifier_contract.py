@@ -9,6 +9,7 @@ import anyio
 from cronstable.api import ClosesIncidents, HasReceivers, Message, NotDelivered, Report, template_variables
 from cronstable.messages.notifier_calls import describe_error
 from cronstable.model.redaction import find_secret_sources
+from cronstable.plugin.bugs import describe_bug
 from cronstable.testing._messages import EVALUATED, list_events, list_hostile
 from cronstable.testing._receiver import SECRET, Mode, Receiver, has_secret, serve_http
 from cronstable.testing._sender import JOB_SECRET, Attempt, Sender, open_sender
@@ -69,7 +70,7 @@ async def _deliver(harness: NotifierHarness, sender: Sender, what: str, message:
     """Send a message that the receiver accepts, and return what has arrived. ``remedy`` is for an exception."""
     attempt = await sender.send(message)
     if attempt.error is not None:
-        raise AssertionError(f"send raised {attempt.error!r:.200} for {what}. {remedy}") from attempt.error
+        raise AssertionError(f"send raised {describe_bug(attempt.error)} for {what}. {remedy}") from attempt.error
     assert not sender.receiver.flaws, f"For {what}, {sender.receiver.flaws[0]}."
     for answer in attempt.answers:
         assert isinstance(answer, str | None), f"send returned {answer!r:.200}. Return a short text, or None."
@@ -104,7 +105,8 @@ def _check_failure(harness: NotifierHarness, attempt: Attempt, mode: Mode) -> No
         remedy += " For an HTTP response, check_delivery does that."
     assert error is not None, f"{when} send returns, so the lost message counts as delivered. {remedy}"
     if not isinstance(error, NotDelivered | OSError):
-        raise AssertionError(f"{when} send raises {error!r:.200}. The host logs only its type. {remedy}") from error
+        bug = describe_bug(error)
+        raise AssertionError(f"{when} send raises {bug}. The host does not log its text. {remedy}") from error
     is_retried = isinstance(error, OSError) or error.retry
     if harness._has_statuses:
         effect = "retries in vain" if is_retried else "does not retry"
@@ -112,7 +114,7 @@ def _check_failure(harness: NotifierHarness, attempt: Attempt, mode: Mode) -> No
 
 
 def _check_secrets(sender: Sender, attempt: Attempt) -> None:
-    error = "" if attempt.error is None else describe_error(attempt.error)
+    error = "" if attempt.error is None else describe_error(attempt.error).summary
     if SECRET in str(list(find_secret_sources(sender.job.options.raw))):
         error = error.partition("\n")[0]  # The later lines may quote the receiver. The host masks this secret in them.
     places = {"the error": error, "a result": str(attempt.answers), "the log": sender.log.getvalue()}
@@ -276,4 +278,4 @@ class NotifierContract(AsyncContractKit, suite=True):
                             await notifier.close_incident(receiver, list_events(sender.job)["onSuccess"])
                 except Exception as error:
                     remedy = "Derive the incident's key from the job's name, and do not remember it"
-                    raise AssertionError(f"close_incident raised {error!r}. {remedy}.") from error
+                    raise AssertionError(f"close_incident raised {describe_bug(error)}. {remedy}.") from error

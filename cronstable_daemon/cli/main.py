@@ -9,6 +9,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import redirect_stdout
 from typing import Final, NoReturn
+lazy import logging
 
 from cronstable.system.signals import handle_early_signals
 from cronstable_daemon.cli.refusal import print_refusal
@@ -18,6 +19,7 @@ lazy from cronstable.config.plugin_uses import import_used
 lazy from cronstable.cron.lengths import parse_seconds
 lazy from cronstable.model.finding import ProblemKind
 lazy from cronstable.model.printable import format_count
+lazy from cronstable.plugin.bugs import TRACEBACK_LOG
 lazy from cronstable_daemon.cli.completion import complete
 lazy from cronstable_daemon.cli.loading import load_once, print_findings
 lazy from cronstable_daemon.cli.plugin_commands import list_plugin_commands
@@ -97,7 +99,7 @@ def _build_parser() -> _Parser:
     parser.add_argument("--json", action="store_const", dest="format", const="json", help="the same as --format json")
     parser.add_argument("--job-set-id", action="store_true", help="print the job-set ID and exit")
     parser.add_argument("--version", action="store_true", help="print the version and exit")
-    parser.add_argument("--debug", action="store_true", help="show tracebacks")
+    parser.add_argument("--debug", action="store_true", help="show the tracebacks of plugins; also before a command")
     return parser
 
 
@@ -110,6 +112,8 @@ def run(arguments: Sequence[str]) -> int:
         if COMPLETE_VARIABLE in os.environ:
             return complete()
         if words := _find_subcommand(arguments):
+            if "--debug" in arguments[: _count_leading_options(arguments)]:
+                _show_tracebacks(has_log=False)
             return invoke(words[0], words[1:])
         parser = _build_parser()
         options = parser.parse_args(arguments)
@@ -124,16 +128,31 @@ def run(arguments: Sequence[str]) -> int:
         return OK
 
 
+def _show_tracebacks(*, has_log: bool) -> None:
+    """Turn on the tracebacks of plugins. The daemon has a log for them, and other commands print them to stderr."""
+    TRACEBACK_LOG.setLevel(logging.DEBUG)
+    if not has_log:
+        TRACEBACK_LOG.addHandler(logging.StreamHandler())
+        TRACEBACK_LOG.propagate = False
+
+
+def _count_leading_options(arguments: Sequence[str]) -> int:
+    """Return the number of words at the start that may come before a subcommand's name."""
+    at = 0
+    while at < len(arguments) and arguments[at].partition("=")[0] in (*_SHARED_OPTIONS, "--debug"):
+        takes_next_word = arguments[at] not in ("--json", "--debug") and "=" not in arguments[at]
+        at += 2 if takes_next_word else 1
+    return at
+
+
 def _find_subcommand(arguments: Sequence[str]) -> list[str]:
     """Return the subcommand's name and arguments, including shared options before the name, or an empty list."""
-    at = 0
-    while at < len(arguments) and arguments[at].partition("=")[0] in _SHARED_OPTIONS:
-        takes_next_word = arguments[at] != "--json" and "=" not in arguments[at]
-        at += 2 if takes_next_word else 1
+    at = _count_leading_options(arguments)
     words = arguments[at:]
     if not words or words[0].startswith("-"):
         return []
-    return [words[0], *arguments[:at], *words[1:]]
+    shared = [word for word in arguments[:at] if word != "--debug"]
+    return [words[0], *shared, *words[1:]]
 
 
 def _run_options(options: argparse.Namespace) -> int:
@@ -145,6 +164,8 @@ def _run_options(options: argparse.Namespace) -> int:
         print(f"cronstable: unknown log format {log_format!r}; one of: {', '.join(LOG_FORMATS)}", file=sys.stderr)
         return USAGE
     is_check = options.validate_config or options.job_set_id
+    if options.debug:
+        _show_tracebacks(has_log=not is_check)
     as_json = log_format == "json" and not is_check
     if options.log_level.lower() not in LEVELS:
         print_refusal(f"unknown log level {options.log_level!r}; one of: {', '.join(LEVELS)}", as_json=as_json)

@@ -11,6 +11,7 @@ from msgspec import Struct, field
 
 from cronstable.model.clock import Seconds
 from cronstable.model.runs import Resources, RunKey
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.observer import Deliveries, Observer, ObserverContext
 from cronstable.plugin.descriptors import ObserverProvider
@@ -103,7 +104,9 @@ class PluginObservers:
                 await self._observe(lifetime)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - a plugin can raise anything
             # Omit the error's text, which may quote a secret.
-            self._log.error("observer %s of plugin %s failed: %s", name, lifetime.provided.plugin, type(error).__name__)
+            is_outage = isinstance(error, OSError)
+            reason = type(error).__name__ if is_outage else describe_bug(error, with_text=False)
+            self._log.error("observer %s of plugin %s failed: %s", name, lifetime.provided.plugin, reason)
         finally:
             lifetime.settled.set()
             lifetime.ended.set()

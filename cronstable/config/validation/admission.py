@@ -21,8 +21,8 @@ from cronstable.model.finding import Problem, Severity
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.job_rules import JobRules
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.descriptors import Capability, RuleProvider, Section
-from cronstable.plugin.discovery import format_error
 from cronstable.plugin.errors import FactoryError, InvalidSettings, PluginError
 from cronstable.plugin.manager import Provided, load_factory
 
@@ -61,7 +61,7 @@ class RuleBuilder(Struct):
                     context.report_unusable(problem)
             except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
                 hint = f"report it to the authors of {provided.plugin.distribution}"
-                context.report(Problem((), f"plugin {provided.plugin} failed: {format_error(error)}", hint=hint))
+                context.report(Problem((), f"plugin {provided.plugin} failed: {describe_bug(error)}", hint=hint))
         if not self.job_set.findings.has_errors:
             for name in self.job_set.unscheduled:
                 if name in self.job_set.by_name and name not in self.refused:

@@ -32,6 +32,7 @@ class CasBackend(LeaseBackend):
             describe=describe,
         )
         self._check = store.check
+        self._driver_errors = tuple(store.errors)
 
     async def rehearse(self) -> None:
         """Run ``CasStore.check``. Close the store if that fails, because this election will never run."""
@@ -40,6 +41,9 @@ class CasBackend(LeaseBackend):
             with anyio.move_on_after(timeout):
                 return await self._check()
             raise StoreUnavailable(f"no answer within {timeout:g} s")
+        except self._driver_errors as error:
+            await self._close_store()
+            raise StoreUnavailable(str(error) or type(error).__name__) from error
         except BaseException:
             await self._close_store()
             raise

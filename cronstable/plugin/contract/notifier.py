@@ -125,7 +125,7 @@ class Notifier(Protocol):
         """Deliver the message or raise. The host handles timeouts, retries, logging and metrics.
 
         The host retries after ``OSError`` and ``NotDelivered(retry=True)``. It logs the text of both exception types,
-        and masks only the secrets that it knows. For other exceptions it logs only the type. Lines after the first may
+        and masks only the secrets that it knows. For other exceptions it logs no text. Lines after the first may
         quote a program's output. Do not shorten them, because the host masks them first and then keeps their end.
         It may return the receiver's answer, without secrets. ``cronstable test-alert`` prints that.
         """

@@ -44,7 +44,7 @@ class Deliveries(Protocol):
     def submit(self, key: str, delivery: Callable[[], Awaitable[None]], *, retries: bool = False) -> None:
         """Queue a delivery for the job named ``key``, without waiting. One job's deliveries run in order.
 
-        The log shows the message of ``NotDelivered``, and only the type of any other exception. With ``retries``, a
+        The log shows the message of ``NotDelivered``, but not that of any other exception. With ``retries``, a
         ``NotDelivered`` with ``retry`` is tried again for an hour, or for a few seconds if a newer delivery waits.
         """
 

@@ -121,4 +121,4 @@ async def _try(
 
 
 def _describe_error(error: Exception) -> str:
-    return str(error) if isinstance(error, PluginError) else describe_error(error)
+    return str(error if isinstance(error, PluginError) else describe_error(error))

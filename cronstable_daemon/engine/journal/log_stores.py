@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 from itertools import groupby
 from typing import Final, cast
@@ -17,6 +17,7 @@ from cronstable.config.log_stores import list_log_stores
 from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.job import Job
 from cronstable.model.runs import Line, RunKey, RunRecord
+from cronstable.plugin.bugs import Bug, describe_bug, suppress_plugin_errors, unwrap_group
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.log_store import HasPlace, LogStore, LogWriter, StoredLog
 from cronstable.plugin.descriptors import LogStoreBackend
@@ -111,7 +112,7 @@ class LogStores(RunObserver):
     def place(self) -> str | None:
         """See ``HasPlace``. It is None if there is no store, or if the store does not tell."""
         store: object = None if self._latest is None else self._latest.store
-        with suppress(Exception):  # A plugin can raise anything.
+        with suppress_plugin_errors():
             if isinstance(store, HasPlace) and store.place:
                 return str(store.place)[:MAX_PROBLEM]
         return None
@@ -196,10 +197,10 @@ class LogStores(RunObserver):
                 quiet_until = clock.now().boot + FAULT_TIME
                 self._host.log.warning("logs are not being saved: %s", problem)
 
-    def _fail(self, lifetime: _StoreLifetime, error: str) -> None:
-        if error != lifetime.error:
+    def _fail(self, lifetime: _StoreLifetime, error: Bug) -> None:
+        if error.summary != lifetime.error:
             self._host.log.error("logs: the store of plugin %s fails: %s", lifetime.provided.plugin, error)
-        lifetime.error = error
+        lifetime.error = error.summary
         lifetime.waits_from = self._host.clock.now().boot + FAULT_TIME
 
     # -- writing ------------------------------------------------------------------------------------------------------
@@ -251,7 +252,7 @@ class LogStores(RunObserver):
             self._fail(lifetime, _describe(error))
         lifetime.waited = 0.0
         if limit.cancelled_caught:
-            self._fail(lifetime, "it does not keep up with the output")
+            self._fail(lifetime, Bug("it does not keep up with the output", place=None))
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         if key.run_id in self._logs:
@@ -324,7 +325,7 @@ class LogStores(RunObserver):
                 await anyio.lowlevel.checkpoint()
         finally:
             if batches is not None:
-                with anyio.move_on_after(FAILING_READ_TIMEOUT, shield=True), suppress(Exception):
+                with anyio.move_on_after(FAILING_READ_TIMEOUT, shield=True), suppress_plugin_errors():
                     await batches.aclose()
 
     def _get_store(self, run_id: str = "") -> LogStore:
@@ -340,7 +341,10 @@ class LogStores(RunObserver):
         except OSError as error:
             raise OSError(f"the log store cannot be read: {str(error) or type(error).__name__}") from None
         except Exception as error:  # noqa: BLE001 - a plugin can raise anything
-            raise OSError(f"the log store cannot be read: {_describe(error)}") from None
+            bug = _describe(error)
+            if bug.place is not None:
+                self._host.log.error("logs: the store cannot be read: %s", bug)
+            raise OSError(f"the log store cannot be read: {bug.summary}") from None
         raise OSError("the log store does not answer")
 
 
@@ -348,11 +352,15 @@ def _read_problem(store: LogStore) -> str | None:
     try:
         return str(store.problem or "")[:MAX_PROBLEM] or None
     except Exception as error:  # noqa: BLE001 - a plugin can raise anything
-        return _describe(error)
+        return _describe(error).summary
 
 
-def _describe(error: BaseException) -> str:
+def _describe(error: BaseException) -> Bug:
     """Describe a plugin's error without its text, which may quote a secret."""
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return str(error) if isinstance(error, PluginError) else f"the plugin raised {type(error).__name__}"
+    member = unwrap_group(error)
+    if isinstance(member, PluginError):
+        return Bug(str(member), place=None)
+    if isinstance(member, OSError):
+        return Bug(f"the plugin raised {type(member).__name__}", place=None)
+    bug = describe_bug(error, with_text=False)
+    return Bug(f"the plugin raised {bug.summary}", bug.place)

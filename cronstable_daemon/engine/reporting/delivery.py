@@ -396,7 +396,7 @@ class MessageDeliverer:
         except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
             is_temporary = isinstance(error, FactoryError | ImportError | TimeoutError) or is_resource_limit(error)
             entry.met_local_fault |= is_temporary
-            return await self._mask(entry.message, describe_error(error)), is_temporary
+            return await self._explain(entry, error), is_temporary
         attempt = 1
         is_copied = isinstance(notifier, HasReceivers) and target.receiver is None
         while True:
@@ -468,9 +468,16 @@ class MessageDeliverer:
                 return None, None
             except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
                 pause = self._note_failure(entry, error, backoff)
-                return await self._mask(entry.message, describe_error(error)), pause
+                return await self._explain(entry, error), pause
         assert limit.cancelled_caught
         return f"timed out after {deadline:g} s", math.inf
+
+    async def _explain(self, entry: QueuedMessage, error: Exception) -> str:
+        """Return the reason of a failure, which the API shows too. The place of a bug goes only to the log."""
+        described = describe_error(error)
+        if described.place is not None:
+            self._log.error("%s: %s", describe_message(entry.message), described)
+        return await self._mask(entry.message, described.summary)
 
     def _note_failure(self, entry: QueuedMessage, error: Exception, backoff: Seconds) -> Seconds | None:
         """Record what a failed try has shown. Return the delay before the next one, or None if there is none."""

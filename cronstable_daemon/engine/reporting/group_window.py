@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import STUCK
 from cronstable.model.policies import AlertPolicy
+from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.contract.notifier import Report
 from cronstable.plugin.descriptors import NotifierBackend
 
@@ -27,7 +28,8 @@ def takes_groups(backend: NotifierBackend, settings: object) -> bool:
         return False
     try:
         used = set(backend.list_variables(settings))
-    except Exception:  # noqa: BLE001 - a plugin's bug must not cost an alert
+    except Exception as error:  # noqa: BLE001 - a plugin's bug must not cost an alert
+        describe_bug(error, with_text=False)  # Only --debug shows it.
         return False
     if "jobs" in used:
         return True

@@ -8,6 +8,7 @@ import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.model.log_fields import about_run
+from cronstable.plugin.bugs import Bug, describe_bug, suppress_plugin_errors
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import (
     Occurrence,
@@ -29,11 +30,13 @@ DISCARD_TIMEOUT: Final[Seconds] = 30.0
 RETRY_DELAY: Final[Seconds] = 2.0
 
 
-def _describe(error: Exception) -> str:
+def _describe(error: Exception) -> Bug:
     """Describe a runner's error. Only the texts of the protocol's own errors are known to hold no secret."""
     if isinstance(error, RunnerUnavailable | StartRefused):
-        return str(error)
-    return "no answer in time" if isinstance(error, TimeoutError) else type(error).__name__
+        return Bug(str(error), place=None)
+    if isinstance(error, OSError):
+        return Bug("no answer in time" if isinstance(error, TimeoutError) else type(error).__name__, place=None)
+    return describe_bug(error, with_text=False)
 
 
 async def _drop_output(stream: str, data: bytes) -> None:
@@ -50,6 +53,7 @@ class GuardedRunner:
         self._secrets = secrets
         self._tries = START_TRIES if idempotent else 1
         self._warned = False
+        self._logged_bugs: set[Bug] = set()
         self._late_end: RunEnd | None = None
         self.has_accepted_cancel = False
         self.bytes_written = 0
@@ -65,7 +69,7 @@ class GuardedRunner:
                 # A refusal says nothing about an earlier try.
                 if isinstance(error, StartRefused) and unconfirmed is None:
                     raise
-                unconfirmed = _describe(error)
+                unconfirmed = self._summarize(error)
             if left:
                 await self._host.clock.sleep(RETRY_DELAY)
             if self._run.cancellation.requested:
@@ -89,7 +93,7 @@ class GuardedRunner:
             await write(stream, new)
 
         if self._late_end is not None:
-            with suppress(Exception):  # Only the output is still needed.
+            with suppress_plugin_errors():  # Only the output is still needed.
                 await self._runner.follow(handle, write_new)
             return self._late_end
         while True:
@@ -99,11 +103,11 @@ class GuardedRunner:
             except OSError as error:
                 await self.wait_after(error)
             except Exception as error:  # noqa: BLE001 - a plugin can raise anything
-                return RunEnd(1, f"the runner {self._run.job.runner} failed: {_describe(error)}")
+                return RunEnd(1, f"the runner {self._run.job.runner} failed: {self._summarize(error)}")
 
     async def has_result(self, handle: str) -> bool:
         """Return True if the engine has the end of a lost run. The runner may wait for that end."""
-        with suppress(Exception):  # A plugin can raise anything.
+        with suppress_plugin_errors():
             if not (end := await self._runner.follow(handle, _drop_output)).lost:
                 self._late_end = end
         return self._late_end is not None
@@ -116,7 +120,7 @@ class GuardedRunner:
     async def is_run_alive(self, handle: str) -> bool | None:
         """Ask the engine once whether the run still works. Return None if it does not say."""
         if handle and isinstance(self._runner, SupportsLiveness):
-            with anyio.move_on_after(CALL_TIMEOUT), suppress(Exception):  # A plugin can raise anything.
+            with anyio.move_on_after(CALL_TIMEOUT), suppress_plugin_errors():
                 return await self._runner.is_run_alive(handle)
         return None
 
@@ -128,7 +132,7 @@ class GuardedRunner:
     async def discard_output(self, handle: str) -> None:
         """Tell the engine once that a run's output is no longer needed."""
         if isinstance(self._runner, SupportsDiscard):
-            with anyio.move_on_after(DISCARD_TIMEOUT), suppress(Exception):  # A plugin can raise anything.
+            with anyio.move_on_after(DISCARD_TIMEOUT), suppress_plugin_errors():
                 await self._runner.discard_output(handle)
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
@@ -148,7 +152,15 @@ class GuardedRunner:
             with anyio.fail_after(CALL_TIMEOUT):
                 return await self._runner.find(occurrence)
         except Exception as error:  # noqa: BLE001 - a plugin can raise anything
-            raise RunnerUnavailable(_describe(error)) from None
+            raise RunnerUnavailable(self._summarize(error)) from None
+
+    def _summarize(self, error: Exception) -> str:
+        """Describe an error for the run's result. The place of a bug goes only to the log, once for each run."""
+        bug = _describe(error)
+        if bug.place is not None and bug not in self._logged_bugs:
+            self._logged_bugs.add(bug)
+            self._host.log.error("job %s: a bug in the runner %s: %s", self._run.job.name, self._run.job.runner, bug)
+        return bug.summary
 
     async def wait_after(self, error: Exception) -> None:
         """Wait before the next try. Only the run's first outage is logged."""
@@ -156,7 +168,7 @@ class GuardedRunner:
             self._warned = True
             job = self._run.job
             message = "job %s: %s is unavailable, trying again: %s (run %s)"
-            reason = await self._secrets.open(self._run).apply_to_error(_describe(error))
+            reason = await self._secrets.open(self._run).apply_to_error(str(_describe(error)))
             self._host.log.warning(
                 message, job.name, job.runner, reason, self._run.key.run_id, extra=about_run(self._run.key)
             )

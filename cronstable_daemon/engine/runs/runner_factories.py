@@ -10,6 +10,7 @@ from anyio.abc import TaskGroup, TaskStatus
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
+from cronstable.plugin.bugs import Bug, describe_bug, suppress_plugin_errors
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import Runner
 from cronstable.plugin.descriptors import RunnerBackend
@@ -17,6 +18,13 @@ from cronstable.plugin.errors import InvalidSettings, PluginError
 from cronstable.plugin.manager import Provided, load_factory
 
 OPEN_TIMEOUT: Final[Seconds] = 60.0
+
+
+def _describe(error: Exception) -> Bug:
+    """Describe an error without its text, which may quote a secret. An outage is no bug, and has no place."""
+    if isinstance(error, OSError):
+        return Bug(type(error).__name__, place=None)
+    return describe_bug(error, with_text=False)
 
 
 class RunnerFactories:
@@ -36,10 +44,10 @@ class RunnerFactories:
     def is_node_local(self, job: Job) -> bool:
         """Return True if other nodes may not reach the engine in which this node starts the job's runs."""
         ask = None if job.runner is None else self._backends[job.runner].descriptor.node_local
-        try:
-            return ask is not None and ask(job.runner_settings)
-        except Exception:  # noqa: BLE001 - a plugin can raise anything, and it is always safe to keep a run
-            return True
+        is_local = True  # After an error, it is always safe to keep a run.
+        with suppress_plugin_errors():
+            is_local = ask is not None and ask(job.runner_settings)
+        return is_local
 
     def is_idempotent(self, job: Job) -> bool:
         """Return True if a second start of one attempt of the job is harmless."""
@@ -72,7 +80,10 @@ class RunnerFactories:
         except PluginError:
             raise
         except Exception as error:  # noqa: BLE001 - a plugin can raise anything, and the text may quote a secret
-            raise PluginError(f"plugin {provided.plugin} cannot create its runner: {type(error).__name__}") from None
+            bug = _describe(error)
+            if bug.place is not None:
+                self._host.log.error("a bug in the runner %s: %s", name, bug)
+            raise PluginError(f"plugin {provided.plugin} cannot create its runner: {bug.summary}") from None
 
     async def _open(self, name: str) -> None:
         backend = self._backends[name].descriptor
@@ -103,6 +114,6 @@ class RunnerFactories:
         except Exception as error:
             if name not in self._factories:
                 raise
-            self._host.log.error("the lifespan of the runner %s failed: %s", name, type(error).__name__)
+            self._host.log.error("the lifespan of the runner %s failed: %s", name, _describe(error))
         finally:
             self._factories.pop(name, None)

@@ -166,7 +166,8 @@ def test_another_notifier_gets_only_the_kinds_that_a_daemon_would_send_it(run, m
     monkeypatch.setattr(OldNotifier, "seen", [], raising=False)
     code, text = run(config)
     assert (code, OldNotifier.seen) == (int(not kinds), kinds)
-    assert text.splitlines()[1] == ("  ok      delivered" if kinds else "  FAILED  ValueError in the notifier")
+    result = text.splitlines()[1].partition(" (")[0]  # A bug's place follows.
+    assert result == ("  ok      delivered" if kinds else "  FAILED  ValueError in the notifier")
 
 
 def test_the_output_of_a_failing_command_is_masked(run, monkeypatch):

@@ -91,7 +91,7 @@ async def test_an_observer_is_ready_for_the_first_run_and_flushes_after_the_last
         assert sys.modules[module].heard == [*RUN, "delivered"]
         assert fleet.starts[0].env["EAR"] == fleet.starts[0].run_id
         assert node.get_rows()[0].resources.max_rss == 7
-        assert node.logged("ear of job") == ["ear of job job: ValueError"]
+        assert node.logged("ear of job") == ["ear of job job: ValueError (acme_ear.py, line 23)"]
         assert fleet.plugins.health[-1].provides == ("observer:acme_ear",)
 
 
@@ -115,7 +115,7 @@ async def test_a_slow_observer_is_notified_of_the_run_that_a_crash_interrupted(i
         ("raise SystemExit('sesame')\nyield Ear()", "failed: SystemExit"),
         ("yield 'sesame'", "failed: TypeError"),
         ("yield Ear()\nawait fail()", "failed: ValueError"),
-        ("async with anyio.create_task_group() as t:\n t.start_soon(fail)\n yield Raises()", "failed: ExceptionGroup"),
+        ("async with anyio.create_task_group() as t:\n t.start_soon(fail)\n yield Raises()", "failed: ValueError ("),
         ("await anyio.sleep_forever()\nyield Ear()", "is not ready after 5 s"),
         ("yield Ear()\nawait anyio.sleep_forever()", "did not stop within 10 s"),
         ("yield Raises()", "a run observer failed"),
@@ -151,7 +151,7 @@ async def test_a_late_observer_is_notified_of_later_runs(install):
     ("check", "message"),
     [
         ("lambda value: [Problem((), f'{value} is too many')]", "3 is too many"),
-        ("lambda value: int('sesame')", "failed on this section: ValueError"),
+        ("lambda value: int('sesame')", "failed on this section: ValueError (acme_ear.py, line 31)"),
     ],
 )
 @virtual

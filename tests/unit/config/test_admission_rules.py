@@ -63,7 +63,7 @@ def test_the_rule_is_kept_with_its_scope_for_each_job(load):
 @pytest.mark.parametrize(
     ("factory", "words"),
     [
-        (fail_with(KeyError("x")), "plugin acme (acme-rule 1.0) failed: KeyError: 'x'; report it to the authors"),
+        (fail_with(KeyError("x")), "plugin acme (acme-rule 1.0) failed: KeyError: 'x' ("),
         (fail_with(SystemExit(3)), "failed: SystemExit: 3"),
         (fail_with(InvalidSettings([Problem(("gates", "x"), "is wrong")])), "yaml:4:9  gates.x  is wrong"),
         (fail_with(InvalidSettings([])), "refuses the configuration"),

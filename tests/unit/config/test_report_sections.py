@@ -85,7 +85,8 @@ def test_a_crashing_notifier_is_named_without_its_error_text(read: Load) -> None
     (finding,) = read(
         JOB + "    onLate:\n      report:\n        pager: {number: '0000'}\n    sla: {lateAfterSeconds: 5}\n"
     ).findings
-    assert finding.message == "plugin pager (acme-pager 1.0) failed on this section: ValueError"
+    assert finding.message.startswith("plugin pager (acme-pager 1.0) failed on this section: ValueError (")
+    assert "test_report_sections.py, line " in finding.message
 
 
 @pytest.mark.parametrize(

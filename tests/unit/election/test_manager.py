@@ -147,7 +147,7 @@ def test_a_failed_backend_start_closes_the_gate_and_reports_the_reason() -> None
     manager = scenario(body).manager
     assert manager.elects
     assert manager.view() is None
-    assert manager.error == "locks are fiction"
+    assert manager.error == "RuntimeError: locks are fiction"
 
 
 def test_a_start_that_failed_is_tried_again_at_the_next_pass() -> None:
@@ -372,7 +372,7 @@ def test_a_removed_or_unbuildable_section_ends_the_election_without_rehearsal() 
                 await harness.manager.reconcile(edited)
                 assert old.released
                 assert harness.current.cluster == edited
-            assert harness.manager.error == "no such mount"
+            assert harness.manager.error == "ValueError: no such mount"
             tasks.cancel_scope.cancel()
 
     run_virtual(run)

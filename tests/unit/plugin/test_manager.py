@@ -159,7 +159,7 @@ def test_a_plugin_with_one_bad_hook_is_not_used_at_all(install, tmp_path: Path) 
 def test_a_hook_that_fails_midway_provides_nothing(install) -> None:
     install("acme-riak", backend("riak") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
     plugins = load()
-    assert error(plugins, "acme-riak") == "ZeroDivisionError: division by zero"
+    assert error(plugins, "acme-riak") == "ZeroDivisionError: division by zero (acme_riak.py, line 24)"
     assert health(plugins, "acme-riak").provides == ("election backend:riak",)
     assert not plugins.election_backends
 
@@ -260,7 +260,10 @@ def test_the_trace_shows_what_was_found_imported_and_given(install) -> None:
     assert "cronstable plugins: acme-riak (acme-riak 1.0): imported acme_riak in 1.0 ms" in lines
     assert "cronstable plugins:   cronstable_election_backends: election backend:riak" in lines
     assert "cronstable plugins: bad (acme-bad 1.0): not imported" in lines
-    assert "cronstable plugins:   cannot be used: ModuleNotFoundError: No module named 'acme_absent'" in lines
+    assert (
+        "cronstable plugins:   cannot be used: ModuleNotFoundError: No module named 'acme_absent' (acme_bad.py, line 1)"
+        in lines
+    )
     assert "cronstable plugins: off (acme-off 1.0): disabled by CRONSTABLE_DISABLED_PLUGINS" in lines
 
 
@@ -274,7 +277,7 @@ def test_nothing_is_printed_without_the_trace(install, capsys: pytest.CaptureFix
 def test_a_missing_backend_is_explained_by_the_broken_plugin_that_yielded_it(install) -> None:
     install("acme-riak", backend("riak") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
     assert load().explain_missing("election backend", "riak") == (
-        "plugin acme-riak (acme-riak 1.0) provides it but cannot be used: ZeroDivisionError: division by zero"
+        "plugin acme-riak (acme-riak 1.0) provides it but cannot be used: ZeroDivisionError: division by zero (acme_riak.py, line 24)"
     )
 
 
@@ -282,7 +285,8 @@ def test_a_missing_backend_is_explained_by_a_plugin_that_failed_early(install) -
     install("acme-riak", "import acme_absent")
     assert load().explain_missing("election backend", "riak") == (
         "it may come from a plugin that cannot be used: "
-        "acme-riak (acme-riak 1.0): ModuleNotFoundError: No module named 'acme_absent'"
+        "acme-riak (acme-riak 1.0): ModuleNotFoundError: No module named 'acme_absent' "
+        "(acme_riak.py, line 1)"
     )
 
 
@@ -298,7 +302,8 @@ def test_a_known_backend_is_explained_by_its_broken_distribution(install) -> Non
     install("cronstable-kv", "import acme_absent", name="kv", version="2.3")
     assert load().explain_missing("election backend", "kv") == (
         "plugin kv (cronstable-kv 2.3) provides it but cannot be used: "
-        "ModuleNotFoundError: No module named 'acme_absent'"
+        "ModuleNotFoundError: No module named 'acme_absent' "
+        "(cronstable_kv.py, line 1)"
     )
 
 

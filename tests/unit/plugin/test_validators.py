@@ -51,9 +51,9 @@ def test_two_plugins_can_yield_the_same_object(add):
 @pytest.mark.parametrize(
     ("body", "cause", "before"),
     [
-        ("yield config['absent']", "KeyError: 'absent'", []),
-        ("raise SystemExit('bye')", "SystemExit: bye", []),
-        ("raise StopIteration('end')", "StopIteration: end", []),
+        ("yield config['absent']", "KeyError: 'absent' (vb.py, line 5)", []),
+        ("raise SystemExit('bye')", "SystemExit: bye (vb.py, line 5)", []),
+        ("raise StopIteration('end')", "StopIteration: end (vb.py, line 5)", []),
         ("yield P('kept') | yield 'a text'", "it yielded a str, not a Problem", ["vb: kept"]),
         ("return 5", "a hook returned a int; it must yield, or return a list", []),
     ],

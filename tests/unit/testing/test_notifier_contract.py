@@ -79,7 +79,7 @@ FAULTS = [
     ("temporary", before(JUDGE, "raise api.NotDelivered('no')"), "does not retry"),
     ("temporary", before(POST, "if hasattr(self, 'sent'): return", "self.sent = True"), "second try"),
     ("refusal", before(JUDGE, "raise OSError"), "retries in vain"),
-    ("refusal", before(JUDGE, "raise ValueError"), "logs only its type"),
+    ("refusal", before(JUDGE, "raise ValueError"), "does not log its text"),
     ("timeout", catch("TimeoutError", "return"), "counts as delivered"),
     ("timeout", catch("TimeoutError", "raise OSError(token)"), "The secret is in the error"),
     ("timeout", {"timeout=10": "timeout=600"}, "set `longest_send`"),

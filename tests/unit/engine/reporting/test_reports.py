@@ -562,7 +562,11 @@ def test_a_permanent_error_is_logged_once_without_foreign_error_text(error: Exce
         await anyio.sleep(30)
 
     done = world(body)
-    assert [text for _, text in done.host.log_lines] == [f"job job: onFailure: post could not be told: {expected}"]
+    *places, last = [text for _, text in done.host.log_lines]
+    assert last == f"job job: onFailure: post could not be told: {expected}"
+    if isinstance(error, ValueError):
+        assert places.pop().startswith(f"job job: onFailure: {expected} (")
+    assert not places
     assert len(done.tries) == 1
     assert done.reports.counts["post"].failed == 1
 
