@@ -124,7 +124,7 @@ def acquire_slot(
     """Acquire a slot. Return the result and the new ``observed``: the record last seen, and since when.
 
     Only a nonce in ``own_nonces`` proves that this process wrote a record. A live holder is awaited for at most twice
-    the ttl. A record is replaced only after it has stayed unchanged for long enough, as in cronstable/election/README.md.
+    the ttl. A record is replaced only after it has stayed unchanged for long enough, as a lease is.
     """
     over: Seen | None = None
     cancelled_fence: int | None = None
