@@ -10,7 +10,7 @@ from anyio.abc import TaskGroup, TaskStatus
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
-from cronstable.plugin.bugs import Bug, describe_bug, suppress_plugin_errors
+from cronstable.plugin.bugs import Bug, describe_bug
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import Runner
 from cronstable.plugin.descriptors import RunnerBackend
@@ -44,10 +44,11 @@ class RunnerFactories:
     def is_node_local(self, job: Job) -> bool:
         """Return True if other nodes may not reach the engine in which this node starts the job's runs."""
         ask = None if job.runner is None else self._backends[job.runner].descriptor.node_local
-        is_local = True  # After an error, it is always safe to keep a run.
-        with suppress_plugin_errors():
-            is_local = ask is not None and ask(job.runner_settings)
-        return is_local
+        try:
+            return ask is not None and ask(job.runner_settings)
+        except Exception as error:  # noqa: BLE001 - a plugin can raise anything, and it is always safe to keep a run
+            _describe(error)  # Only --debug shows it.
+            return True
 
     def is_idempotent(self, job: Job) -> bool:
         """Return True if a second start of one attempt of the job is harmless."""

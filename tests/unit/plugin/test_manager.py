@@ -277,7 +277,8 @@ def test_nothing_is_printed_without_the_trace(install, capsys: pytest.CaptureFix
 def test_a_missing_backend_is_explained_by_the_broken_plugin_that_yielded_it(install) -> None:
     install("acme-riak", backend("riak") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
     assert load().explain_missing("election backend", "riak") == (
-        "plugin acme-riak (acme-riak 1.0) provides it but cannot be used: ZeroDivisionError: division by zero (acme_riak.py, line 24)"
+        "plugin acme-riak (acme-riak 1.0) provides it but cannot be used: "
+        "ZeroDivisionError: division by zero (acme_riak.py, line 24)"
     )
 
 
