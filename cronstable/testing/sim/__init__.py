@@ -6,7 +6,7 @@
     assert not result.violations, result.violations
 
 The same version, setup and seed give the same log, byte for byte. See cronstable_daemon/simulator/README.md.
-The simulator is a built-in plugin. This module only forwards the names of its ``public.py``, so start there.
+The simulator belongs to the daemon. This module only forwards the names of its ``public.py``, so start there.
 """
 
 from importlib import import_module

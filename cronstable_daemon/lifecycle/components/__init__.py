@@ -1,4 +1,4 @@
-"""Builds the core's components. Start at ``build.py``.
+"""Builds the engine's components. Start at ``build.py``.
 
 Each exists in every daemon, and is idle while the configuration lacks its section.
 """

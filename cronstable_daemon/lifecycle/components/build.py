@@ -1,4 +1,4 @@
-"""Builds all components of the core."""
+"""Builds all components of the engine."""
 
 from cronstable.config import Config, LoadResult
 from cronstable_daemon.lifecycle.components import attempts, base, missed, retries, runs, services

@@ -1,4 +1,4 @@
-"""Lists the components of the core."""
+"""Lists the components of the engine."""
 
 import logging
 
