@@ -16,7 +16,10 @@ def build_tls_schema(description: str) -> JsonSchema:
 
 
 def build_secret_schema(description: str) -> JsonSchema:
-    """Return the schema of an optional password or token, which ``SecretSource.of`` reads."""
+    """Return the schema of an optional password or token, which ``SecretSource.of`` reads.
+
+    If the user omits the key, ``parse`` gets None for it.
+    """
     return _build_schema(
         description,
         value="The secret itself.",

@@ -79,7 +79,9 @@ class ClaimLogContract(AsyncContractKit, suite=True):
             return
         record = RECORD.rjust(_LARGEST_RECORD)
         assert isinstance(await log.append(grant, 1, record), Won)
-        assert await log_of(harness.store()).read(1) == record
+        stored = await log_of(harness.store()).read(1) or b""
+        assert len(stored) == len(record), f"The store has truncated {len(record)} bytes to {len(stored)}."
+        assert stored == record
         # The two values differ only at their ends.
         first, second = RECORD.rjust(_LARGEST_VALUE), OTHER.rjust(_LARGEST_VALUE)
         assert await store.swap("large", None, first, {})

@@ -69,6 +69,7 @@ ODD_NAMES: Final = (
 )
 """Distinct names that some file systems, databases or libraries treat as equal or as paths."""
 
+_SAME_IDS: Final = "If the versions come from `host.ids`, give each handle's FakeHost its own name."
 ODD_DATA: Final = (b"", b"\0", b"\n", b"{}\n\n", bytes(range(256)), b"\xff\xfe" * 70_000, b"a" * 2**20)
 """Unusual payloads, up to the size that every store must accept (1 MiB)."""
 
@@ -77,7 +78,10 @@ class StateHarness(Protocol):
     """Access to one state store for the contract tests. Only ``store`` may use the code under test."""
 
     def store(self) -> StateStore:
-        """Return a new, unopened handle on the store, as a separate process would have."""
+        """Return a new, unopened handle on the store, as a separate process would have.
+
+        Give each handle's ``FakeHost`` its own name. Hosts with the same name draw the same IDs.
+        """
 
     def step_clock(self, seconds: float) -> None:
         """Step the wall clock of all current and future handles. Do nothing if the store reads no clock."""
@@ -367,7 +371,7 @@ class StateStoreContract(AsyncContractKit, suite=True):
             written = await races.run(
                 one.put("d", b"a%d" % turn, current.version), two.put("d", b"b%d" % turn, current.version)
             )
-            assert None in written, "two writes replaced the same version"
+            assert None in written, f"Two writes replaced the same version. {_SAME_IDS}"
 
     async def test_a_counter_that_many_raise_loses_nothing(self, harness: StateHarness) -> None:
         """Concurrent compare-and-swap increments lose no update."""
@@ -424,6 +428,26 @@ class StateStoreContract(AsyncContractKit, suite=True):
         for writer in range(self.concurrency):
             own = [data for data in seen if data.startswith(b"%d-" % writer)]
             assert own == [b"%d-%d" % (writer, number) for number in range(each)]
+
+    async def test_appends_in_two_threads_are_both_stored_in_order(self, harness: StateHarness) -> None:
+        """``append`` chooses the name and writes the record in one atomic step."""
+        one, two = await open_store(harness), await open_store(harness)
+        remedy = "Choose the name and write the record in one transaction that locks the stream."
+
+        async def append_and_read(stream: str) -> Sequence[StoredRecord]:
+            await two.append(stream, b"rival")
+            return await two.read(stream)
+
+        for turn in (races := Races(one)):
+            stream = f"s{turn}"
+            await one.append(stream, b"before")
+            name, seen = await races.run(one.append(stream, b"first"), append_and_read(stream))
+            assert name is not None, f"An append failed, because another one overlapped it. {remedy}"
+            assert seen is not None, f"An append or a read failed, because an append overlapped it. {remedy}"
+            stored = data_of(await two.read(stream))
+            assert sorted(stored) == [b"before", b"first", b"rival"], f"One append overwrote the other. {remedy}"
+            later = await two.read(stream, after=seen[-1].name)
+            assert data_of([*seen, *later]) == stored, f"A record appeared behind one that was read already. {remedy}"
 
     async def test_trimming_never_takes_what_is_being_written(self, harness: StateHarness) -> None:
         """A concurrent ``trim`` never removes the newest record."""

@@ -96,7 +96,10 @@ class StateStore(Protocol):
         """Delete all but the newest ``keep`` records. A ``keep`` of 0 deletes the stream."""
 
     async def put_aside(self, stream: str, name: str) -> None:
-        """Quarantine a record: remove it from its stream and keep its bytes for an operator to inspect."""
+        """Quarantine a record: remove it from its stream and keep its bytes for an operator to inspect.
+
+        Do nothing if the stream has no such record, even if ``name`` does not look like one of your names.
+        """
 
     async def get(self, document: str) -> Document | None:
         """Return the document, or None if it does not exist."""

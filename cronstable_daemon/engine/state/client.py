@@ -33,6 +33,7 @@ from cronstable.plugin.contract.state_store import (
     Topology,
 )
 from cronstable.plugin.contract.system import Rng
+from cronstable.plugin.errors import InvalidSettings
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.state.history_cache import HistoryCache, NamedRows
 from cronstable_daemon.engine.state.queue_writer import WORKERS, WRITE_TRIES, NoAnswer, QueueWriter
@@ -405,7 +406,7 @@ class StateClient:
         except RecordsUnreadable as error:
             self._warn_once(f"records {error}", str(error))
             raise NoAnswer(error.readable) from None
-        except StoreUnavailable as error:
+        except (StoreUnavailable, InvalidSettings) as error:  # The second is a secret that cannot be read now.
             if not reopens:
                 raise NoAnswer from None
             self._mark_failed(store, op, str(error))
@@ -563,7 +564,7 @@ class StateClient:
         while True:
             await self.wait_open()
             try:
-                with suppress(StoreUnavailable), anyio.move_on_after(CALL_TIMEOUT):
+                with suppress(StoreUnavailable, InvalidSettings), anyio.move_on_after(CALL_TIMEOUT):
                     warning = await store.find_warning()
                     if warning and not self._store_warning:
                         self._log.warning("state: %s", warning)
@@ -588,7 +589,7 @@ class StateClient:
                 info = await store.open()
             if fresh and self._reserve is not None:
                 await self._reserve.restore()
-        except StoreUnavailable as error:
+        except (StoreUnavailable, InvalidSettings) as error:
             return self._record_open_error(str(error))
         except TimeoutError:
             return self._record_open_error(f"it did not open within {CALL_TIMEOUT:g} s")

@@ -19,6 +19,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.lease import Grant, Held, Holder, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.system import Ids
+from cronstable.plugin.errors import InvalidSettings
 from cronstable_daemon.engine.state.rules.slots import is_dead, make_grant, note_record
 
 CALL_TIMEOUT: Final[Seconds] = 10.0
@@ -134,7 +135,7 @@ class StoreLeases:
         with anyio.move_on_after(CALL_TIMEOUT):
             try:
                 return await call(lease)
-            except StoreUnavailable as error:
+            except (StoreUnavailable, InvalidSettings) as error:
                 self._log.debug("state: the lease %s did not answer: %s", name, error)
             except Exception:  # noqa: BLE001 - a plugin's store may cost a start, never the daemon
                 self._log.exception("state: unexpected store error in the lease %s", name)

@@ -15,6 +15,7 @@ from attrs import define
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import RESERVE_BYTES, HasReserve, StateStore
+from cronstable.plugin.errors import InvalidSettings
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.state.rules.late_rows import add_stored_at_if_late
 from cronstable_daemon.engine.state.rules.records import WriteKind
@@ -128,7 +129,7 @@ class Reserve:
         try:
             with anyio.move_on_after(timeout):
                 return await call()
-        except StoreUnavailable as error:
+        except (StoreUnavailable, InvalidSettings) as error:
             self._log.debug("state: the reserve cannot be used: %s", error)
         except Exception:  # noqa: BLE001 - the store comes from a plugin
             self._log.exception("state: unexpected store error in the reserve, which is not used again")

@@ -2,6 +2,7 @@
 
 import sqlite3
 from contextlib import asynccontextmanager, closing
+from itertools import count
 
 import pytest
 from cronstable_sqlite_state.store import SqliteState
@@ -12,9 +13,11 @@ from cronstable.testing import CasHarness, FakeHost, LeaseStoreContract, StateSt
 class Harness:
     def __init__(self, directory):
         self.directory, self.path, self.clock = directory, str(directory / "state.db"), VirtualClock()
+        self.numbers = count()
 
     def store(self):
-        return SqliteState(FakeHost(self.clock), self.path)
+        # Hosts with the same name would draw the same IDs.
+        return SqliteState(FakeHost(self.clock, f"node-{next(self.numbers)}"), self.path)
 
     def step_clock(self, seconds):
         self.clock.step_wall(seconds)

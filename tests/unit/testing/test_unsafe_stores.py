@@ -6,13 +6,16 @@ import socket
 import socketserver
 import threading
 from contextlib import suppress
+from types import SimpleNamespace
 
 import anyio
 import pytest
 
 from cronstable.api import Seen, Taken, Vacant
+from cronstable.builtin.memory_state import Contents, MemoryStateStore
 from cronstable.leadership import CasStore, LeaseTiming
 from cronstable.system.threads import WORKERS_PER_LANE, ThreadLanes
+from cronstable.testing import FakeHost, StateStoreContract
 from cronstable.testing.cas import CasHarness, CasServerHarness
 from cronstable.testing.claims_contract import ClaimLogContract
 from cronstable.testing.clock import VirtualClock
@@ -65,6 +68,28 @@ def test_each_race_catches_a_store_without_a_lock(suite, name, monkeypatch):
     data = {}
     with pytest.raises(AssertionError, match=r"Broken promise: .* one atomic step"):
         anyio.run(getattr(suite(), name), CasHarness(lambda host: Unlocked(host, data)))
+
+
+class NamesAndThenWrites(MemoryStateStore):
+    """Like an SQL table with a counter: a record with a higher name can be committed first."""
+
+    async def append(self, stream, data):
+        def step():
+            name = self.contents.allocate_id()
+            records = self.contents.streams.get(stream, {}) | {name: data}
+            self.contents.streams[stream] = dict(sorted(records.items()))
+            return name
+
+        return await FakeHost(VirtualClock()).threads.run(step, timeout=60)
+
+
+def test_the_race_of_appends_catches_a_state_store_without_a_lock(monkeypatch):
+    monkeypatch.setattr("cronstable.testing.races.MIN_PAUSE", 30)
+    monkeypatch.setattr("cronstable.testing.races.MAX_PAUSE", 30)
+    contents = Contents()
+    harness = SimpleNamespace(store=lambda: NamesAndThenWrites(VirtualClock(), contents))
+    with pytest.raises(AssertionError, match="A record appeared behind one that was read already"):
+        anyio.run(StateStoreContract().test_appends_in_two_threads_are_both_stored_in_order, harness)
 
 
 class ExpiresByItsClock(MemoryLeaseStore):

@@ -3,21 +3,15 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from cronstable.api import InvalidSettings, NotifierBackend, Problem, Section, hookimpl
+from cronstable.api import InvalidSettings, NotifierBackend, Problem, Section, build_secret_schema, hookimpl
 
-# The host recognizes a secret by these three keys. It checks that the secret can be read, and masks it in output.
-SECRET = {
-    "type": "object",
-    "additionalProperties": False,
-    "properties": {key: {"type": "string"} for key in ("value", "fromFile", "fromEnvVar")},
-}
 SCHEMA = {
     "$id": "https://example.org/cronstable-chat/report.chat.json",
     "type": "object",
     "additionalProperties": False,
     "properties": {
         "room": {"type": "string", "pattern": "^https?://", "description": "The URL of the chat room."},
-        "token": {**SECRET, "description": "The token that may post there."},
+        "token": build_secret_schema("The token that may post there."),
     },
     "examples": [{"room": "https://chat.example.org/rooms/ops", "token": {"fromEnvVar": "CHAT_TOKEN"}}],
 }
@@ -25,7 +19,7 @@ SCHEMA = {
 
 def parse(section: Section) -> Section:
     """Require both keys. The schema cannot, because it sees a job's section without the keys of ``defaults``."""
-    missing = [key for key in ("room", "token") if key not in section]
+    missing = [key for key in ("room", "token") if section.get(key) is None]
     if missing:
         raise InvalidSettings(
             [Problem((), f"`{key}` is missing", hint="add it here or in `defaults`") for key in missing]

@@ -5,6 +5,7 @@ from typing import Any
 import anyio
 import pytest
 
+from cronstable.api import InvalidSettings, Problem
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import (
     Document,
@@ -284,6 +285,24 @@ def test_a_reload_that_names_another_store_flushes_the_old_one_and_opens_the_new
         await until(lambda: world.stores[1].closed == 1, within=10)
         assert await client.read("runs/a") is None
         assert client.info is None
+
+    play(scenario)
+
+
+def test_an_unreadable_secret_is_an_outage_that_names_its_cause(monkeypatch) -> None:
+    async def refuse(*_, **__):
+        raise InvalidSettings([Problem((), "the secret cannot be read")])
+
+    async def scenario(world: World) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(world.store, "read", refuse)
+            patch.setattr(world.store, "open", refuse)
+            assert await world.client.read("runs/a") is None
+            assert world.client.error == "the secret cannot be read"
+            await anyio.sleep(5)
+            assert world.client.error == "the secret cannot be read"
+        assert not world.host.logged("unexpected store error")
+        await until(lambda: world.client.error is None, within=60)
 
     play(scenario)
 
