@@ -76,8 +76,8 @@ class NamesAndThenWrites(MemoryStateStore):
     async def append(self, stream, data):
         def step():
             name = self.contents.allocate_id()
-            records = self.contents.streams.get(stream, {}) | {name: data}
-            self.contents.streams[stream] = dict(sorted(records.items()))
+            self.contents.streams.setdefault(stream, {})[name] = data
+            self.contents.streams[stream] = dict(sorted(self.contents.streams[stream].items()))
             return name
 
         return await FakeHost(VirtualClock()).threads.run(step, timeout=60)
