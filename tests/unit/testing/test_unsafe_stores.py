@@ -6,6 +6,7 @@ import socket
 import socketserver
 import threading
 from contextlib import suppress
+from itertools import count
 from types import SimpleNamespace
 
 import anyio
@@ -73,9 +74,11 @@ def test_each_race_catches_a_store_without_a_lock(suite, name, monkeypatch):
 class NamesAndThenWrites(MemoryStateStore):
     """Like an SQL table with a counter: a record with a higher name can be committed first."""
 
+    counter = count()
+
     async def append(self, stream, data):
         def step():
-            name = self.contents.allocate_id()
+            name = f"{next(self.counter):09d}"
             self.contents.streams.setdefault(stream, {})[name] = data
             self.contents.streams[stream] = dict(sorted(self.contents.streams[stream].items()))
             return name
