@@ -106,6 +106,7 @@ def check_failover(shell, ports):
     shell.wait_for("tick on a")
     wait_until_a_run_is_stored(ports[1])
     assert "tick on b" not in shell.output
+    assert get(ports[1], "/")[0] == 200, "the dashboard is missing"
     shell.run(kill)
     shell.wait_for("tick on b")
     shell.run(f"test -d ~/jobs || {INIT}", use, stop, "wait $B")

@@ -1,6 +1,7 @@
 """Tests the state store on a real Redis: the contract kit, a full server and lost keys."""
 
 import json
+import sys
 import time
 import uuid
 from contextlib import AsyncExitStack, suppress
@@ -20,7 +21,6 @@ from cronstable.testing.host import FakeHost
 from cronstable.testing.lease_contract import A, LeaseStoreContract, expect_held
 from cronstable.testing.proxy import TcpProxy
 from cronstable.testing.state_contract import StateStoreContract, data_of
-from cronstable_daemon.cli.main import run
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
@@ -252,6 +252,7 @@ async def test_backup_restore_and_migrate_keep_the_data(server, make_state, name
         "migrate -c restored.yaml --to migrated.yaml",
         "check -c migrated.yaml",
     ):
-        assert await anyio.to_thread.run_sync(run, ["state", *command.split()]) == 0, command
+        done = await anyio.run_process([sys.executable, "-m", "cronstable", "state", *command.split()], check=False)
+        assert done.returncode == 0, done.stderr
     copy = make_state(server.url, namespace=namespace + "migrated")
     assert (data_of(await copy.read("runs/a")), (await copy.get("d")).data) == ([record], record)

@@ -112,7 +112,7 @@ async def test_a_failure_during_the_question_ends_only_its_chain(monkeypatch):
         node.fleet.failing = {"invoice"}
         await type_in(node, "rerun invoice --scheduled-at 08:01 --force --wait")
         with monkeypatch.context() as patch:
-            patch.setattr(confirm_list, "_fetch_plan", lambda *_: json.loads(text[text.index("{") :]))
+            patch.setattr(confirm_list, "fetch_plan", lambda *_: json.loads(text[text.index("{") :]))
             done, text = await confirm(node, f"'*' {PERIOD}", code=1)
         assert done == [("export", 1), ("export", 2)]
         assert "has a known result (failed" in text
