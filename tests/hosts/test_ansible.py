@@ -182,8 +182,16 @@ def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
     assert [run["outcome"] for run in b.ask("/jobs/long/runs")["runs"]] == ["success", "cancelled"]
     assert a.sh("find /etc/cronstable.d /var/backups -name outdated.txt") == ""
     site.expect_no_change()
+    assert site.requests == []
+
+    # The same role goes back, once the nodes' files have nothing that the last release rejects.
+    site.type_in(f"sed -i /new_event/d {FOLDER}/common.yaml")
+    site.deploy()
+    site.type_in("sed -i /cronstable_wheels/d ~/site/inventory.yml")
+    site.deploy(f"-e cronstable_checkout=$HOME/old -e cronstable_confirm=code:{LAST_RELEASE}")
+    assert site.list_versions() == [LAST_RELEASE] * 3
     expect_each_second_once(lab)
-    assert (site.requests, site.messages) == ([], [])
+    assert site.messages == []
 
 
 def test_a_gossip_cluster_gets_a_plugin_and_its_job_in_one_deployment(lab):
