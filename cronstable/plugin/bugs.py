@@ -14,9 +14,8 @@ from msgspec import Struct
 TRACEBACK_LOG: Final = logging.getLogger("cronstable.tracebacks")
 """Gets each traceback at debug level. ``--debug`` turns it on."""
 
-_HOST_PACKAGES: Final = sys.stdlib_module_names | {"cronstable", "cronstable_daemon", "anyio", "pluggy", "stevedore"}
-"""The host, and the libraries through which it calls a plugin."""
-_BUILTIN_PLUGINS: Final = ("cronstable.builtin.", "cronstable_daemon.builtin.")
+_CALLERS: Final = sys.stdlib_module_names | {"cronstable", "anyio", "pluggy", "stevedore"}
+"""The host, and the libraries through which it calls a plugin. A package above the host sets ``CALLS_PLUGINS``."""
 
 
 class Bug(Struct, frozen=True):
@@ -84,13 +83,16 @@ def _find_place(error: BaseException) -> str | None:
 
 
 def _get_foreign_package(frame: FrameType) -> str | None:
-    """Return the top-level package of a frame. Return None for the host, and for code without a file."""
+    """Return the top-level package of a frame. Return None for a caller of plugins, and for code without a file."""
     if frame.f_code.co_filename.startswith("<"):
         return None
-    module = str(frame.f_globals.get("__name__"))
-    package = module.partition(".")[0]
-    is_host = package in _HOST_PACKAGES and not module.startswith(_BUILTIN_PLUGINS)
-    return None if is_host else package
+    package, _, below = str(frame.f_globals.get("__name__")).partition(".")
+    if below.startswith("builtin."):  # A builtin plugin is in the package of its caller.
+        return package
+    names = getattr(sys.modules.get(package), "__dict__", {})
+    if package in _CALLERS or names.get("CALLS_PLUGINS"):
+        return None
+    return package
 
 
 def _format_place(file: str, line: int | None) -> str:

@@ -74,7 +74,7 @@ def test_the_host_names_no_plugin_outside_its_hint_table(host_sources: Sources, 
             assert not [name for name in imports(tree) if name.split(".")[0] in names], path
 
 
-def test_the_host_names_the_daemon_as_text_only_to_forward_the_simulator_and_to_skip_its_frames(
+def test_the_host_names_the_daemon_as_text_only_in_one_forwarding(
     host_sources: Sources,
 ) -> None:
     naming = {
@@ -82,7 +82,7 @@ def test_the_host_names_the_daemon_as_text_only_to_forward_the_simulator_and_to_
         for path, tree in host_sources.items()
         if path.parts[0] == "cronstable" and any("cronstable_daemon" in text for text in texts(tree))
     }
-    assert naming == {"cronstable/testing/sim/__init__.py", "cronstable/plugin/bugs.py"}
+    assert naming == {"cronstable/testing/sim/__init__.py"}
 
 
 def test_every_bundled_plugin_is_in_the_tool_configuration(repo: Path, plugin_sources: Sources) -> None:

@@ -259,15 +259,18 @@ def test_in_any_order_of_events_no_budget_is_exceeded_and_one_attempt_at_most_is
     sequence: RetrySequence | None = None
     for i, event in enumerate(events):
         before, (sequence, action) = sequence, step(sequence, event, float(i))
+        # The attempts 4 and 5 are reruns, and 5 begins a round with three retries of its own.
+        first = 0 if sequence is None else sequence.first.attempt
+        limit = {4: 4, 5: 5 + THREE.maximum}.get(first, THREE.maximum)
         if isinstance(action, Relaunch):
             assert before is not None
             assert before.waiting is not None
             assert sequence is not None
             assert sequence.waiting is None, "what is launched is not waited for as well"
-            assert action.attempt == before.waiting.attempt
+            assert action.attempt == before.waiting.attempt <= limit
         if isinstance(action, Arm):
             assert before is None or before.waiting is None
-            assert action.wait.attempt in (1, 2, 3, 6, 7, 8), "attempt 5 begins the round of a rerun"
+            assert first < action.wait.attempt <= limit
         if isinstance(action, Arm | Defer):
             assert sequence is not None
             assert sequence.waiting == action.wait
