@@ -29,10 +29,14 @@ def run_pytest(directory, *arguments, environ=None, deadline=180):
     python = [sys.executable, "-u", "-X", "faulthandler"]
     # SIGABRT makes the fault handler print the stacks. It must leave no core dump.
     command = ["sh", "-c", 'ulimit -c 0; exec "$@"', "sh", *python, "-m", "pytest", *options, *arguments]
-    # A pipe would stay open as long as any process that the tests have left behind.
     with (
+        # In the shared folder, pytest would end by deleting the files of earlier runs. That can take minutes.
+        tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch,
+        # A pipe would stay open as long as any process that the tests have left behind.
         tempfile.TemporaryFile("w+", errors="replace") as output,
-        subprocess.Popen(command, cwd=directory, env=environ, stdout=output, stderr=output) as process,
+        subprocess.Popen(
+            [*command, f"--basetemp={scratch}"], cwd=directory, env=environ, stdout=output, stderr=output
+        ) as process,
     ):
         try:
             process.wait(deadline)

@@ -72,7 +72,9 @@ def write_source(path: Path, source: str) -> None:
 
 def find_failure(tree: Path, selection: str) -> str | None:
     """Run those of the selected tests that CI runs, and return the first that fails."""
-    options = ["-qx", "--tb=line", "--cache-clear", *IN_CI]
+    # In the shared folder, pytest would end by deleting the files of earlier runs. That can take minutes.
+    scratch = tree.with_name("tmp")
+    options = ["-qx", "--tb=line", "--cache-clear", f"--basetemp={scratch}", *IN_CI]
     # PYTHONPATH precedes the editable installs, also in the daemons that the tests start.
     sources = os.pathsep.join(map(str, [tree, *tree.glob("plugins/*/src")]))
     with tempfile.TemporaryFile("w+", errors="replace") as log:
