@@ -24,6 +24,7 @@ from cronstable.model.job_names import Moves
 from cronstable.plugin.contract.commands import Pause
 from cronstable_daemon.engine.gate.pause_owners import PauseOwners
 from cronstable_daemon.engine.gate.rules import pause_set as pause_rules
+from cronstable_daemon.engine.gate.rules.group_stream import trim_stream
 from cronstable_daemon.engine.gate.rules.pause_copy import PauseCopy, list_streams, make_copy
 from cronstable_daemon.engine.gate.rules.pause_set import PauseSet
 from cronstable_daemon.engine.gate.rules.pause_streams import PauseStreams
@@ -50,7 +51,9 @@ POLL_INTERVAL: Final[Seconds] = 15.0
 MIN_RETENTION: Final[Seconds] = pause_rules.KEPT_FOR
 """How long an ended pause is kept at least. The ``sla`` of a monthly job subtracts the pauses since its last run."""
 CHANGES_KEPT: Final = 256
-"""The most changes that are remembered for one job, and in the stream of the groups."""
+"""The most changes that are remembered for one job, and of the stream of the groups."""
+GROUPS_STORED: Final = CHANGES_KEPT + 64
+"""The records in that stream. The extra ones leave room for what other nodes have written since the last poll."""
 MAX_JOB_RECORDS: Final = 100
 """The most jobs for which one change is also written to each job's stream."""
 ORDER_STEP: Final = 0.001
@@ -103,7 +106,7 @@ class PauseTracker:
         self._copied: dict[str, tuple[PauseChange, ...]] = {}  # each job's changes in the node's copy
         self._copied_patterns: dict[str, PauseChange] = {}  # by id
         self._written: dict[str, Mapping[str, Json]] = {}
-        self._groups: dict[str, PauseChange] = {}  # the changes in the stream of the groups, by id
+        self._groups: dict[str, PauseChange] = {}  # the changes in the stream of the groups, by id, in its order
         self._shared: dict[str, PauseChange] = {}  # those, the changes in the pause set, and the copied patterns
         self._matches: dict[str, list[str]] = {}  # the jobs of each pattern
         self._matched_jobs = loaded.jobs
@@ -210,8 +213,8 @@ class PauseTracker:
         lifts = any(change.shortens(self.get_protected(job)) for job in jobs)
         is_group = bool(change.patterns or change.layer) or len(change.names) > 1
         if is_group or change.is_protected or lifts:
+            self._write_group(change)
             self._add_groups([change])
-            self._state.write(WriteKind.PAUSE, self._streams.groups, to_builtins(change), keep=CHANGES_KEPT)
         elif not is_shared:
             change = replace(change, id="")
         self._highest = max(self._highest, change.order)
@@ -261,9 +264,18 @@ class PauseTracker:
         return list(filter(re.compile(translate(pattern)).match, self._loaded.jobs))
 
     def _add_groups(self, changes: Iterable[PauseChange]) -> None:
-        known = self._groups | {change.id: change for change in changes}
-        kept = pause_rules.drop_old(known.values(), self._clock.now().wall)[-CHANGES_KEPT:]
-        self._groups = {change.id: change for change in kept}
+        """Put ``changes`` at the end of the groups. Write an old change again if the store would drop it too early."""
+        known = dict(self._groups)
+        for change in changes:
+            known.pop(change.id, None)
+            known[change.id] = change
+        trimmed = trim_stream(list(known.values()), CHANGES_KEPT, self._clock.now().wall)
+        self._groups = {change.id: change for change in trimmed.changes}
+        for change in trimmed.renewed:
+            self._write_group(change)
+
+    def _write_group(self, change: PauseChange) -> None:
+        self._state.write(WriteKind.PAUSE, self._streams.groups, to_builtins(change), keep=GROUPS_STORED)
 
     def _update(self, jobs: Iterable[str]) -> None:
         """Recompute the pauses of ``jobs``, and of the jobs whose shared changes are different."""
@@ -473,9 +485,7 @@ class PauseTracker:
                     return None
                 unread += 1
             elif name == self._streams.groups:
-                changes = (decode_as(PauseChange, data) for data in records)
-                self._add_groups(change for change in changes if change and change.id)
-                self._update(())
+                self._apply_stored_groups(records)
             else:
                 self._apply_stored(names[name], records)
         self.load()
@@ -502,6 +512,16 @@ class PauseTracker:
         if self._stored_set is not None and self._stored_set != self.pause_set:
             self._stored_set = self.pause_set
             self._state.write(WriteKind.PAUSE, self._streams.whole_set, {"set": to_builtins(self.pause_set)}, keep=1)
+
+    def _apply_stored_groups(self, records: Sequence[Mapping[str, Json]]) -> None:
+        decoded = (decode_as(PauseChange, data) for data in records)
+        stored = [change for change in decoded if change and change.id]
+        # An old pause that the store has dropped must not be written again: this node may have missed its resume.
+        known = self._groups | {change.id: change for change in stored}
+        newest = {change.id for change in sort_changes(known.values())[-CHANGES_KEPT:]}
+        self._groups = {key: change for key, change in self._groups.items() if key in newest}
+        self._add_groups(stored)
+        self._update(())
 
     def _apply_stored(self, name: str, records: Sequence[Mapping[str, Json]]) -> None:
         changes = decode_changes(records)

@@ -5,9 +5,9 @@ import json
 import anyio
 import pytest
 
-from cronstable.api import Done, NoSuchJob, Pause, PauseJobs, Refused, Resume, ResumeJobs
+from cronstable.api import Done, MuteJobs, NoSuchJob, Pause, PauseJobs, Refused, Resume, ResumeJobs, UnmuteJobs
 from cronstable.testing.clock import VirtualClock, until
-from cronstable_daemon.engine.gate.pauses import CHANGES_KEPT
+from cronstable_daemon.engine.gate.pauses import CHANGES_KEPT, MAX_JOB_RECORDS
 from tests.daemons import DUE, Fleet, Node, make_job, virtual
 from tests.scenarios.peers import Peer
 
@@ -187,19 +187,73 @@ async def test_a_later_record_in_a_jobs_stream_ends_the_pause_of_a_pattern():
         assert await list_started(fleet, 2) == {"job"}
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("hold", "release", "shown", "count"),
+    [
+        pytest.param(PauseJobs, ResumeJobs, "paused", 4, id="pause"),
+        pytest.param(PauseJobs, ResumeJobs, "paused", MAX_JOB_RECORDS + 1, id="large pause"),
+        pytest.param(MuteJobs, UnmuteJobs, "muted", 4, id="mute"),
+    ],
+)
 @virtual
-async def test_a_pause_of_two_jobs_outlasts_many_later_changes_for_other_jobs():
-    jobs = (make_job(name) for name in ("held-1", "held-2", "deployed-1", "deployed-2"))
+async def test_a_change_for_several_jobs_outlasts_many_later_ones_for_other_jobs(hold, release, shown, count):
+    held = [f"held-{index}" for index in range(count)]
+    jobs = (make_job(name, "0 0 1 1 *") for name in (*held, "deployed-1", "deployed-2"))
     async with Fleet(*jobs, state="local").running() as fleet:
         node = await fleet.start()
-        await node.do(PauseJobs(("held-1", "held-2"), (), HOUR))
-        for _ in range(CHANGES_KEPT // 2 + 1):
-            await node.do(PauseJobs((), ("deployed-*",), HOUR))
-            await node.do(ResumeJobs((), ("deployed-*",)))
-        assert set(node.snapshot().paused) == {"held-1", "held-2"}
+        await node.do(hold((), ("held-*",), HOUR))
+        await node.do(release(tuple(held[:2]), ()))
+        for _ in range(CHANGES_KEPT + 1):
+            await node.do(hold((), ("deployed-*",), HOUR))
+            await node.do(release((), ("deployed-*",)))
+        assert set(getattr(node.snapshot(), shown)) == set(held[2:])
         await node.stop()
         node = await fleet.start(wait=5)
-        assert set(node.snapshot().paused) == {"held-1", "held-2"}
+        assert set(getattr(node.snapshot(), shown)) == set(held[2:])
+
+
+async def deploy_often(*nodes, times):
+    for index in range(times):
+        node = nodes[index % len(nodes)]
+        await node.do(MuteJobs((), ("deployed-*",), HOUR))
+        await node.do(UnmuteJobs((), ("deployed-*",)))
+        await anyio.sleep(1)
+
+
+def make_fleet_without_election():
+    """Only the store carries the changes from node to node."""
+    return Fleet(*(make_job(name, "0 0 1 1 *") for name in ("held-1", "deployed-1")), state="shared")
+
+
+@pytest.mark.slow
+@virtual
+async def test_a_mute_outlasts_the_changes_of_nodes_that_take_turns():
+    async with make_fleet_without_election().running() as fleet:
+        a, b = await start_all(fleet, "ab")
+        await a.do(MuteJobs((), ("held-*",), HOUR))
+        for index in range(8):
+            await deploy_often(a, b, times=CHANGES_KEPT // 4)
+            newcomer = await fleet.start(f"new-{index}", wait=20)
+            assert [set(node.snapshot().muted) for node in (a, b, newcomer)] == [{"held-1"}] * 3
+            await newcomer.stop()
+        assert len(fleet.read_stream("mutes")) < 2 * CHANGES_KEPT
+
+
+@pytest.mark.slow
+@virtual
+async def test_a_node_that_missed_an_unmute_does_not_bring_the_mute_back():
+    async with make_fleet_without_election().running() as fleet:
+        a, b = await start_all(fleet, "ab")
+        await a.do(MuteJobs((), ("held-*",), HOUR))
+        await anyio.sleep(20)
+        b.state_down = True
+        await a.do(UnmuteJobs((), ("held-*",)))
+        await deploy_often(a, times=CHANGES_KEPT)
+        assert set(b.snapshot().muted) == {"held-1"}
+        b.state_down = False
+        await anyio.sleep(120)
+        assert [set(node.snapshot().muted) for node in (a, b)] == [set(), set()]
 
 
 @pytest.mark.slow

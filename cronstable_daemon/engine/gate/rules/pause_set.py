@@ -77,6 +77,13 @@ def _shrink_to_fit(changes: list[PauseChange], floor: float, now: float) -> Paus
     return PauseSet(tuple(kept), floor)
 
 
+def has_effect(change: PauseChange, earlier: Sequence[PauseChange], later: Sequence[PauseChange], now: float) -> bool:
+    """Return False if it is certain that the same jobs are paused without ``change``."""
+    if _is_replaced(change, earlier, later):
+        return False
+    return change.is_in_force(now) or _ends_any(change, earlier)
+
+
 def _ends_any(change: PauseChange, earlier: Sequence[PauseChange]) -> bool:
     """Return True if ``change`` may have ended one of the ``earlier`` pauses."""
     return any(each.is_in_force(change.at) and may_overlap(each, change) for each in earlier)
