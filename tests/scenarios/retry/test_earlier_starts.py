@@ -84,15 +84,16 @@ async def test_a_due_retry_starts_as_soon_as_a_slow_leader_has_opened_its_term()
     assert world.numbers == [("a", 0, 0), ("b", 0, 1)]
 
 
+@pytest.mark.parametrize("successor", ["a", "b"])
 @pytest.mark.parametrize("slow_state", [0.0, 3.0])
 @virtual
-async def test_a_leader_that_trims_the_claim_at_once_has_seen_it_before(slow_state):
+async def test_a_leader_that_trims_the_claim_at_once_has_seen_it_before(slow_state, successor):
     async with World(reported_job(), TICK, **FENCED).running() as world:
         (first,) = await world.start_until(20)
         first.state_down = True
         await world.wait_until(70)
         first.kill()
         await world.wait_until(LOST_AT)
-        (await world.start("a", wait=0)).slow_state = slow_state
+        (await world.start(successor, wait=0)).slow_state = slow_state
         await world.wait_until(LOST_AT + 120)
     assert list_attempts(world) == [0, 1]
