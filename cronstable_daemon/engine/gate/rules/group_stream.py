@@ -18,7 +18,8 @@ class TrimmedStream(Struct, frozen=True):
 def trim_stream(stream: Sequence[PauseChange], size: int, now: float) -> TrimmedStream:
     """Drop the oldest records, until ``size`` are left. A change that still has an effect moves to the end instead.
 
-    If more than ``size`` changes have an effect, the oldest of them are lost.
+    If more than ``size`` changes have an effect, the oldest of them are lost. Only the present stays exact: a dropped
+    resume makes a renewed pause seem to have lasted until the next change of that job.
     """
     ordered = drop_old(stream, now)
     places = {change.id: index for index, change in enumerate(ordered)}
@@ -29,6 +30,7 @@ def trim_stream(stream: Sequence[PauseChange], size: int, now: float) -> Trimmed
         if excess <= 0:
             return TrimmedStream([*recent[position:], *renewed], renewed)
         index = places[change.id]
+        # A change for one job is also in that job's stream.
         is_in_own_stream = len(change.names) == 1 and not change.patterns
         if not is_in_own_stream and has_effect(change, ordered[:index], ordered[index + 1 :], now):
             renewed.append(change)
