@@ -13,8 +13,6 @@
   prefer_leader_without_store: 2
   silent_when_judged: 1
   skipped_by_another_node: 5
-16:
-  admitted_in_time: 1
 20:
   prefer_leader_without_store: 3
 27:
@@ -39,12 +37,8 @@
 52:
   node_down_without_state: 1
 56:
-  died_with_the_only_copy: 2
-  repeat_after_fault: 1
-  result_follows_interruption: 2
-  result_was_never_stored: 7
+  repeat_after_fault: 3
   retry_died_with_its_node: 1
-  skipped_after_unstored_start: 2
 59:
   counts_as_interrupted: 1
   outlived_its_daemon: 3

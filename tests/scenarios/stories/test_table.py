@@ -61,7 +61,7 @@ stop after          | catch-up | beside  waits     waits     waits
 DIFFERENCES = {
     "A start falls due while the leader stops": {
         ALONE: """
-            stop before; stop before, cancel | schedule                | missed  missed  missed  missed
+            stop before; stop before, cancel | schedule                | waits   waits   waits   waits
             stop before; stop before, cancel | manual; rerun           | refused refused refused refused
             stop before                      | retry; repeat; catch-up | waits   waits   waits   waits
         """,

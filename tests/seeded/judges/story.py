@@ -10,6 +10,8 @@ from tests.seeded.plan import RENAMED
 
 MOMENT = 0.1
 """The seconds that a daemon may take to act on what it knows."""
+CLOCK_LEAD = 0.001
+"""The seconds that a daemon's clock may be ahead of the one that dates the processes. See ``ReadingTime``."""
 POLL = 2.0
 """The seconds that a node may take to learn of the end of another node's run."""
 ACCEPTED = {"success": {"success"}, "failure": {"failure", "interrupted"}}
@@ -69,7 +71,7 @@ class Story:
 
     def _has_successor(self, job, at, end):
         """Return True if a newer occurrence of a ``Replace`` job was due at ``end``, and took the place at once."""
-        newer = (each for each in self.runs_of[job.name] if at < each.at <= end)
+        newer = (each for each in self.runs_of[job.name] if at < each.at <= end + CLOCK_LEAD)
         return job.overlap == "Replace" and any(0 <= each.start - end <= POLL for each in newer)
 
     def get_end(self, name, at):
