@@ -83,7 +83,7 @@ def _find_place(error: BaseException) -> str | None:
 
 
 def _get_foreign_package(frame: FrameType) -> str | None:
-    """Return the top-level package of a frame. Return None for a caller of plugins, and for code without a file."""
+    """Return the frame's top-level package, or None if the frame cannot be a plugin's code."""
     if frame.f_code.co_filename.startswith("<"):
         return None
     package, _, below = str(frame.f_globals.get("__name__")).partition(".")

@@ -264,7 +264,7 @@ class PauseTracker:
         return list(filter(re.compile(translate(pattern)).match, self._loaded.jobs))
 
     def _add_groups(self, changes: Iterable[PauseChange]) -> None:
-        """Put ``changes`` at the end of the groups. Write an old change again if the store would drop it too early."""
+        """Remember ``changes`` as the newest records of the groups' stream. Write the changes that the trim renews."""
         known = dict(self._groups)
         for change in changes:
             known.pop(change.id, None)
@@ -514,8 +514,8 @@ class PauseTracker:
             self._state.write(WriteKind.PAUSE, self._streams.whole_set, {"set": to_builtins(self.pause_set)}, keep=1)
 
     def _apply_stored_groups(self, records: Sequence[Mapping[str, Json]]) -> None:
-        decoded = (decode_as(PauseChange, data) for data in records)
-        stored = [change for change in decoded if change and change.id]
+        readable = filter(None, (decode_as(PauseChange, data) for data in records))
+        stored = [change for change in readable if change.id]
         # An old pause that the store has dropped must not be written again: this node may have missed its resume.
         known = self._groups | {change.id: change for change in stored}
         newest = {change.id for change in sort_changes(known.values())[-CHANGES_KEPT:]}

@@ -10,8 +10,6 @@ from tests.seeded.plan import RENAMED
 
 MOMENT = 0.1
 """The seconds that a daemon may take to act on what it knows."""
-CLOCK_LEAD = 0.001
-"""The seconds that a daemon's clock may be ahead of the one that dates the processes. See ``ReadingTime``."""
 POLL = 2.0
 """The seconds that a node may take to learn of the end of another node's run."""
 ACCEPTED = {"success": {"success"}, "failure": {"failure", "interrupted"}}
@@ -67,11 +65,17 @@ class Story:
     def is_replaced(self, run):
         grace = self.plan.grace
         is_cut_short = bool(grace) and run.end >= run.life.stopping + grace - MOMENT / 10
-        return not is_cut_short and self._has_successor(run.job, run.at, run.end)
+        return not is_cut_short and self._has_successor(run.job, run.at, run.end, due_by=self._find_stored_end(run))
 
-    def _has_successor(self, job, at, end):
-        """Return True if a newer occurrence of a ``Replace`` job was due at ``end``, and took the place at once."""
-        newer = (each for each in self.runs_of[job.name] if at < each.at <= end + CLOCK_LEAD)
+    def _find_stored_end(self, run):
+        """Return a run's end by its daemon's clock, which decides what is due. See ``ReadingTime``."""
+        rows = (row for row in self.list_rows(run.job.name, run.at) if row.attempt == run.attempt)
+        ends = (row.record.finished_at for row in rows if row.record.outcome is Outcome.CANCELLED)
+        return next(ends, run.end)
+
+    def _has_successor(self, job, at, end, *, due_by):
+        """Return True if a newer occurrence of a ``Replace`` job was due, and took the place right after ``end``."""
+        newer = (each for each in self.runs_of[job.name] if at < each.at <= due_by)
         return job.overlap == "Replace" and any(0 <= each.start - end <= POLL for each in newer)
 
     def get_end(self, name, at):
@@ -120,7 +124,7 @@ class Story:
             decided = max([at, *(row.made for row in self.list_rows(job.name, at))])
             return any(self.list_last_failures(job.name, decided))
         if job.overlap == "Replace":
-            return any(self._has_successor(job, at, row.made) for row in self.list_rows(job.name, at))
+            return any(self._has_successor(job, at, row.made, due_by=row.made) for row in self.list_rows(job.name, at))
         if job.overlap == "Queue":
             return self.is_running(job.name, at) and self._has_queued(job.name, at)
         return job.overlap == "Forbid" and self.is_running(job.name, at)

@@ -77,8 +77,10 @@ def _shrink_to_fit(changes: list[PauseChange], floor: float, now: float) -> Paus
     return PauseSet(tuple(kept), floor)
 
 
-def has_effect(change: PauseChange, earlier: Sequence[PauseChange], later: Sequence[PauseChange], now: float) -> bool:
-    """Return False if it is certain that the same jobs are paused without ``change``."""
+def may_have_effect(
+    change: PauseChange, earlier: Sequence[PauseChange], later: Sequence[PauseChange], now: float
+) -> bool:
+    """Return True if dropping ``change`` could pause or resume a job."""
     if _is_replaced(change, earlier, later):
         return False
     return change.is_in_force(now) or _ends_any(change, earlier)
