@@ -11,7 +11,7 @@ from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
 from cronstable.model.error_line import LINES_READ, find_error_line
 from cronstable.model.job import Job
-from cronstable.model.runs import Line, Outcome
+from cronstable.model.runs import Line, Outcome, RunRecord
 
 MAX_HISTORY_ROWS: Final = 10_000
 
@@ -158,6 +158,7 @@ class Histories(Protocol):
         *,
         only_unsettled: bool = False,
         outcomes: Collection[Outcome] = (),
+        having: Callable[[RunRecord], bool] | None = None,
     ) -> Sequence[JobHistory]:
         """Return the histories back to the Unix time ``since``: one per job, or per job and node. Name a few jobs.
 
@@ -170,6 +171,8 @@ class Histories(Protocol):
 
         With ``outcomes``, a history may lack the rows with other outcomes. It still has each row that replaces or
         outranks a wanted one. Do not ``judge`` such a history.
+
+        With ``having``, a job may be left out if none of its rows from ``since`` on passes that test.
         """
 
     async def refresh(self, jobs: Sequence[str] = (), *, since: EpochSeconds = 0) -> None:

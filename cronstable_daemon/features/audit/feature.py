@@ -8,6 +8,7 @@ from cronstable_daemon.engine.journal.observer import RunObserver
 from cronstable_daemon.features.audit.dismissing import Dismissing
 from cronstable_daemon.features.audit.drop_reporter import DropReporter
 from cronstable_daemon.features.audit.histories import ClusterHistories
+from cronstable_daemon.features.audit.known_rows import KnownRows
 from cronstable_daemon.features.audit.move_watch import MoveWatch
 from cronstable_daemon.features.audit.open_alerts import AlertSharer
 from cronstable_daemon.features.audit.own_history import LongRowReader, OwnHistory
@@ -137,15 +138,25 @@ class AuditFeature(Feature):
 
     def _build_histories(self, core: Components, view: ClusterViewFeature) -> None:
         self._stored_order = StoredOrder(state=core.state_client, clock=core.clock)
+        rows = LongRowReader(
+            names=core.loaded_config.names, state=core.state_client, clock=core.clock, threads=core.daemon_host.threads
+        )
+        self._known_rows = KnownRows(
+            loaded=core.loaded_config,
+            state=core.state_client,
+            history=core.run_history,
+            rows=rows,
+            order=self._stored_order,
+            active=core.active_runs,
+            replica=view.replica,
+            feed=view.store_feed,
+            runs=view.shared_runs,
+        )
+        view.replica.observers.append(self._known_rows)
         own_history = OwnHistory(
             loaded=core.loaded_config,
             state=core.state_client,
-            rows=LongRowReader(
-                names=core.loaded_config.names,
-                state=core.state_client,
-                clock=core.clock,
-                threads=core.daemon_host.threads,
-            ),
+            rows=rows,
             order=self._stored_order,
             copier=self._copier,
             versions=self._versions,
@@ -168,6 +179,7 @@ class AuditFeature(Feature):
             catch_up=core.catch_up,
             own=view.own_work,
             own_history=own_history,
+            known=self._known_rows,
             roster=self._roster,
             undone=self.undone_list,
             replica=view.replica,
@@ -177,7 +189,7 @@ class AuditFeature(Feature):
         )
 
     def list_observers(self) -> list[RunObserver]:
-        return [self.undone_list, self._drop_reporter, self.rollbacks, self._stored_order]
+        return [self.undone_list, self._drop_reporter, self.rollbacks, self._stored_order, self._known_rows]
 
     def list_phases(self) -> Phases:
         return Phases(

@@ -31,6 +31,7 @@ from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.rules.records import decode_run
 from cronstable_daemon.engine.state.rules.versions import JobVersion
+from cronstable_daemon.features.audit.known_rows import KnownRows
 from cronstable_daemon.features.audit.own_history import OwnHistory, ReachedRows
 from cronstable_daemon.features.audit.pause_watch import find_pause_start
 from cronstable_daemon.features.audit.roster_keeper import RosterKeeper
@@ -90,6 +91,7 @@ class ClusterHistories:
     _catch_up: CatchUp
     _own: OwnWork
     _own_history: OwnHistory
+    _known: KnownRows
     _roster: RosterKeeper
     _undone: UndoneList
     _replica: Replica
@@ -112,6 +114,7 @@ class ClusterHistories:
         *,
         only_unsettled: bool = False,
         outcomes: Collection[Outcome] = (),
+        having: Callable[[RunRecord], bool] | None = None,
         peer_timeout: Seconds | None = None,
         until: EpochSeconds | None = None,
     ) -> list[JobHistory]:
@@ -121,6 +124,8 @@ class ClusterHistories:
         """
         await self._versions.wait_current()
         jobs = self._select_unsettled(jobs) if only_unsettled else jobs
+        if having is not None:
+            jobs = await self._known.select(jobs, since, having)
         links: list[_Link] = []
         request = AskHistory((), since, limit, until=until)
         wanted = await self._read_jobs(jobs, request, peer_timeout, links, outcomes)

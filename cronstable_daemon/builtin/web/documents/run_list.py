@@ -3,7 +3,7 @@
 import hashlib
 import heapq
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter, itemgetter
 from typing import Final
 
@@ -31,6 +31,8 @@ MAX_ESTIMATED_ROWS: Final = 10_000
 """An estimate runs on the event loop, and takes one step for each row of the page."""
 WIDENING: Final = 4
 """If the estimate does not fill the page, the second read reaches back so many times as far."""
+FEW_JOBS: Final = 25
+"""So many jobs are all read. That is cheap, and it also finds a row that no node has shared."""
 
 type Position = tuple[float, str]
 """The place of a row in the list: the time of its end, and a hash that orders the rows of one instant."""
@@ -108,18 +110,25 @@ def list_reaches(snapshot: HostSnapshot, names: Iterable[str], wanted: RunFilter
 class RunListDocument:
     """Keeps the newest ``limit`` rows of the histories that it is given, which reach back to ``since``."""
 
-    def __init__(self, snapshot: HostSnapshot, wanted: RunFilter, limit: int, since: int) -> None:
+    def __init__(self, snapshot: HostSnapshot, wanted: RunFilter, limit: int, since: float) -> None:
         self._snapshot = snapshot
         self._wanted = wanted
         self._limit = limit
         self._is_alone = get_coverage(snapshot).source == "local"
         self._rows: list[_ListedRow] = []
-        self._since = since
+        self._since = int(since)
         self._may_defer = since > wanted.first
         self._deferred: dict[str, int] = {}
         self._oldest = since if self._may_defer else -math.inf  # an older row cannot be on the page
         self._running: list[tuple[float, ListedActiveRunJson]] = []
         self._problems: dict[str, None] = {}
+
+    def choose_row_test(self, names: Sequence[str]) -> Callable[[RunRecord], bool] | None:
+        """Return the value of ``having`` for a read of these jobs."""
+        return self._may_list if len(names) > FEW_JOBS else None
+
+    def _may_list(self, row: RunRecord) -> bool:
+        return self._oldest <= row.finished_at <= self._wanted.latest_finish and self._wanted.accepts_row(row)
 
     def add(self, histories: Sequence[JobHistory]) -> None:
         """Take in the rows of some jobs."""
@@ -135,7 +144,7 @@ class RunListDocument:
         self._problems |= dict.fromkeys(history.problems)
         shown = history.rows if self._is_alone else drop_outranked(history.rows)
         for row in shown:
-            if row.finished_at >= self._oldest and wanted.accepts_row(row):
+            if self._may_list(row):
                 position = _compute_position(row)
                 if wanted.before is None or position < wanted.before:
                     self._rows.append(_ListedRow(position, history.job, row))
