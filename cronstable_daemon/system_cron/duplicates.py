@@ -53,9 +53,9 @@ def find_duplicates(jobs: Iterable[Job], machine: Machine, host: str) -> list[Du
     """
     found: list[Duplicate] = []
     seen = set()
-    for path, own in _group_by_crontab(jobs, host).items():
+    for path, own in group_jobs(jobs, host).items():
         with suppress(OSError, ValueError):
-            duplicates = list(_match_lines(path, machine.read_lines(path), own))
+            duplicates = list(match_lines(path, machine.read_lines(path), own))
             # Two of cron's folders may be one.
             file = os.path.realpath(machine.root + path)
             found += [each for each in duplicates if (file, each.number) not in seen]
@@ -63,10 +63,19 @@ def find_duplicates(jobs: Iterable[Job], machine: Machine, host: str) -> list[Du
     return found
 
 
+def find_marked_lines(jobs: Iterable[Job], machine: Machine, host: str) -> Iterator[Duplicate]:
+    """Yield the duplicates that would arise if all marks were removed. This blocks."""
+    for path, own in group_jobs(jobs, host).items():
+        with suppress(OSError, ValueError):
+            lines = machine.read_lines(path, MAX_CONFIG_BYTES)
+            restored = match_lines(path, [line.removeprefix(MARK) for line in lines], own)
+            yield from (each for each in restored if lines[each.number - 1].startswith(MARK))
+
+
 def find_edit_times(jobs: Iterable[Job], machine: Machine, host: str) -> dict[str, float]:
     """Return when each job's crontab last changed, by the job's name. This blocks."""
     times: dict[str, float] = {}
-    for path, own in _group_by_crontab(jobs, host).items():
+    for path, own in group_jobs(jobs, host).items():
         edited_at = _read_edit_time(machine.root + path)
         for job in own:
             times[job.name] = max(edited_at, times.get(job.name, 0.0))
@@ -81,7 +90,8 @@ def _read_edit_time(file: str) -> float:
     return 0.0
 
 
-def _group_by_crontab(jobs: Iterable[Job], host: str) -> dict[str, list[Job]]:
+def group_jobs(jobs: Iterable[Job], host: str) -> dict[str, list[Job]]:
+    """Return the jobs that may have come from each crontab of the server ``host``."""
     by_crontab = defaultdict[str, list[Job]](list)
     read_headings = cache(_read_headings)
     for job in filter(may_be_imported, jobs):
@@ -123,7 +133,7 @@ def _is_system(path: str) -> bool:
     return path == "/etc/crontab" or os.path.dirname(path) == "/etc/cron.d"
 
 
-def _match_lines(path: str, lines: Sequence[str], jobs: Sequence[Job]) -> Iterator[Duplicate]:
+def match_lines(path: str, lines: Sequence[str], jobs: Sequence[Job]) -> Iterator[Duplicate]:
     """Find a line's job by its checksum, or else by its command, because a deployment may change the schedule."""
     numbers = [number for number, line in enumerate(lines, start=1) if classify(line.removeprefix(MARK)) is Kind.JOB]
     texts = {number: lines[number - 1] for number in numbers[:_MAX_LINES]}
@@ -131,7 +141,7 @@ def _match_lines(path: str, lines: Sequence[str], jobs: Sequence[Job]) -> Iterat
     if not active:
         return
     checksums = {number: hash_line(line) for number, line in texts.items()}
-    by_checksum = {job.options.imported_from.get("lineChecksum"): job for job in jobs}
+    own_jobs = _match_checksums(checksums, jobs)
     present = set(checksums.values())
     # A job whose own line is still there, with or without a mark, has no other line.
     by_command = defaultdict[object, list[Job]](list)
@@ -143,12 +153,24 @@ def _match_lines(path: str, lines: Sequence[str], jobs: Sequence[Job]) -> Iterat
     moved = {checksums[number] for number in texts.keys() - set(active)}
     has_moved = {job.name for number, job in matches.items() if checksums[number] in moved}
     for number in active:
-        found = by_checksum.get(checksums[number])
+        found = own_jobs.get(number)
         if found is None and number in matches:
             is_other_line = matches[number].name in has_moved and checksums[number] not in moved
             found = None if is_other_line else matches[number]
         if found is not None:
             yield Duplicate(found, path, number)
+
+
+def _match_checksums(checksums: dict[int, str], jobs: Sequence[Job]) -> dict[int, Job]:
+    """Return the job of each unchanged line. Equal lines get their jobs in order, and the last job gets the rest."""
+    by_checksum = defaultdict[str | None, list[Job]](list)
+    for job in jobs:
+        by_checksum[job.options.imported_from.get("lineChecksum")].append(job)
+    matches = {}
+    for number, checksum in checksums.items():
+        if left := by_checksum.get(checksum):
+            matches[number] = left.pop(0) if len(left) > 1 else left[0]
+    return matches
 
 
 def _match_commands(path: str, texts: dict[int, str], by_command: dict[object, list[Job]]) -> dict[int, Job]:

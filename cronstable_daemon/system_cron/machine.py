@@ -160,7 +160,7 @@ class Machine(Struct, frozen=True, dict=True):
     def list_crontabs(self) -> Iterator[Crontab]:
         """Yield all crontabs. Raise ``OSError`` if a folder cannot be read."""
         for path, spool in self.list_paths():
-            cron = self._choose_cron(spool)
+            cron = self.choose_cron(spool)
             owner = None if spool is None else os.path.basename(path)
             lines: Sequence[str] = ()
             try:
@@ -196,7 +196,8 @@ class Machine(Struct, frozen=True, dict=True):
             raise OSError(errno.EFBIG, f"it has more than {limit >> 20} MiB", path)
         return decode_lines(content)
 
-    def _choose_cron(self, spool: Cron | None) -> Cron:
+    def choose_cron(self, spool: Cron | None) -> Cron:
+        """Return the cron that reads a file of ``list_paths``."""
         if spool is Cron.BUSYBOX and not self._has("/etc/alpine-release"):
             return Cron.BUSYBOX  # Other small systems have this folder too, and no other cron reads it there.
         return self.cron

@@ -9,6 +9,8 @@ from cronstable_daemon.system_cron.syntax import Kind, classify
 
 MARK: Final = "#moved-to-cronstable "
 """The prefix that turns an imported line into a comment."""
+SPACER: Final = "CRONSTABLE_SPACER=cronie-limits-the-comments-in-a-row"
+"""A line that divides a long block of marked lines. It is no comment, and starts nothing."""
 SHORT_CHECKSUM: Final = 16
 """The digits of a checksum in ``importedFrom``."""
 
@@ -29,7 +31,7 @@ def hash_content(lines: Sequence[str]) -> str:
     Comments do not count, because Debian's ``crontab`` writes the time of each installation into one.
     """
     unmarked = (line.removeprefix(MARK) for line in lines)
-    content = [line for line in unmarked if classify(line) is not Kind.COMMENT]
+    content = [line for line in unmarked if line != SPACER and classify(line) is not Kind.COMMENT]
     return hashlib.sha256(encode_lines(content)).hexdigest()[:SHORT_CHECKSUM]
 
 
@@ -44,12 +46,17 @@ def add_marks(lines: Sequence[str], numbers: Container[int]) -> list[str]:
     return [MARK + line if number in numbers else line for number, line in enumerate(lines, start=1)]
 
 
-def remove_marks(lines: Sequence[str]) -> list[str]:
-    """Make the marked lines active again. Drop each one that a tool has already written back."""
+def remove_marks(lines: Sequence[str], kept: Container[int]) -> list[str]:
+    """Make the marked lines active again, except those with the ``kept`` numbers.
+
+    Drop each one that a tool has already written back.
+    """
     active = Counter(hash_line(line) for line in lines if not line.startswith(MARK))
     restored = []
-    for line in lines:
-        if line.startswith(MARK) and active[hash_line(line)]:
+    for number, line in enumerate(lines, start=1):
+        if number in kept:
+            restored.append(line)
+        elif line.startswith(MARK) and active[hash_line(line)]:
             active[hash_line(line)] -= 1
         else:
             restored.append(line.removeprefix(MARK))

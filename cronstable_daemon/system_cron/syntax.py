@@ -30,6 +30,7 @@ _MAX_LINE: Final = 30_000  # Linux passes at most 128 KiB in one argument or var
 _DEBIAN_LINE_BYTES: Final = 990
 _DEBIAN_LINES: Final = 10_000
 _BUSYBOX_LINES: Final = 255
+_CRONIE_COMMENT_BYTES: Final = 32_768
 
 
 class _Column(NamedTuple):
@@ -116,11 +117,33 @@ def check_file(cron: Cron, lines: Sequence[str], *, is_system: bool) -> tuple[in
             return number, Doubt(Reason.BAD_LINE)
     if cron is Cron.BUSYBOX and sum(classify(line) is not Kind.COMMENT for line in lines) > _BUSYBOX_LINES:
         return 0, Doubt(Reason.OVER_LIMIT, f"the {_BUSYBOX_LINES} lines that BusyBox reads for a user", "shorten it")
+    if cron is Cron.CRONIE and not is_system and _measure_comments(lines) > _CRONIE_COMMENT_BYTES:
+        limit = f"the {_CRONIE_COMMENT_BYTES:,} bytes of comments in a row that cronie reads"
+        return 0, Doubt(Reason.OVER_LIMIT, limit, "shorten them")
     if cron is Cron.DEBIAN and len(lines) > _DEBIAN_LINES:
         return 0, Doubt(Reason.OVER_LIMIT, f"the {_DEBIAN_LINES:,} lines that Debian's cron reads")
     if cron is Cron.DEBIAN and classify(lines[-1]) is not Kind.COMMENT:
         return len(lines), Doubt(Reason.SKIPPED_FILE, "its last line has no line break")
     return None
+
+
+def count_bytes(line: str) -> int:
+    """Return the size of a line with its line break."""
+    return len(line.encode("utf-8", "surrogateescape")) + 1
+
+
+def _measure_comments(lines: Sequence[str]) -> int:
+    """Return the bytes of the longest block of comments. cronie also counts up to the first character after it."""
+    longest = size = 0
+    for line in lines:
+        if classify(line) is Kind.COMMENT:
+            size += count_bytes(line)
+            longest = max(longest, size)
+        else:
+            indent = len(line) - len(line.lstrip(" \t"))
+            longest = max(longest, size + indent + 1)
+            size = 0
+    return longest
 
 
 def _is_accepted_by_debian(line: str, is_system: bool) -> bool:

@@ -3,6 +3,7 @@
 ``CRONSTABLE_SEEDS=10-30`` selects other seeds for the large samples, and ``-s`` shows how many lines have moved.
 """
 
+import re
 from collections import Counter
 from dataclasses import asdict
 from datetime import datetime, timedelta
@@ -16,6 +17,7 @@ from tests.seeded.excused import choose_seeds
 pytestmark = pytest.mark.integration
 
 MARK = b"#moved-to-cronstable "
+NOTE = re.compile(rb"(?m)^# \[cronstable\] .*\n")
 CRONS = [DEBIAN, BUSYBOX, CRONIE]
 SAMPLES = [
     *(pytest.param(cron, 0, 15, id=f"{cron.name}-small") for cron in (DEBIAN, BUSYBOX)),
@@ -70,7 +72,7 @@ def test_each_line_does_the_same_or_stays(tmp_path, cron, seed, count):
     print(summary)
     problems = [*compare_runs(server.crontabs, switched, before, stayed, moved)]
     for path, (content, *_) in files.items():
-        if switched[path].replace(MARK, b"") != content:
+        if NOTE.sub(b"", switched[path]).replace(MARK, b"") != content:
             problems.append(f"the switch has made {switched[path]!r} of {path}: {content!r}")
         if returned[path] != files[path]:
             problems.append(f"the way back has made {returned[path]!r} of {path}: {files[path]!r}")

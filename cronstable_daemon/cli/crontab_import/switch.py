@@ -8,22 +8,24 @@ from typing import Final, NoReturn
 import click
 from msgspec import structs
 
-from cronstable.config import Config
+from cronstable.config import Config, LoadResult
 from cronstable.model.finding import Severity
 from cronstable.model.job import Job
-from cronstable.model.printable import format_count, format_names
+from cronstable.model.printable import format_count
 from cronstable.system.text_files import MAX_CONFIG_BYTES
+from cronstable_daemon.cli.crontab_import import way_back
 from cronstable_daemon.cli.crontab_import.report import say
 from cronstable_daemon.cli.crontab_import.rewrite import Edit, apply_edits
 from cronstable_daemon.cli.loading import load_once, print_findings
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
 from cronstable_daemon.cli.service_user import explain_refused_users, find_service_user
-from cronstable_daemon.system_cron import marks
+from cronstable_daemon.system_cron import marks, notes, syntax
+from cronstable_daemon.system_cron.crons import Cron
 from cronstable_daemon.system_cron.duplicates import find_duplicates
 from cronstable_daemon.system_cron.machine import Machine
 from cronstable_daemon.system_cron.marks import MARK
 
-_NAMED_JOBS: Final = 20
+_UNCHECKED: Final = "check yourself that cron has a line for each of its jobs, and that no other node runs one of them"
 _FOR_PRINTED_FILE: Final = (
     "if you have imported without --into, delete that file first, unless it has lines that begin with `# leave:`; "
     "those do the switch: sed -n 's/^# leave: //p' FILE | sh -e"
@@ -67,11 +69,7 @@ def from_cron_command(context: click.Context, path: str) -> None:
     problems = [*_check_service(machine), *_check_files(crontabs, jobs), *_check_jobs(config, machine, leaving)]
     if problems:
         _refuse(problems)
-    edits = []
-    for crontab, numbers in leaving.items():
-        lines = crontabs[crontab]
-        marked = marks.add_marks(lines, numbers)
-        edits.append(Edit(machine.root + crontab, marks.encode_lines(lines), marks.encode_lines(marked)))
+    edits = list(_plan_edits(machine, crontabs, leaving, jobs))
     try:
         apply_edits(edits)
     except OSError as error:
@@ -94,12 +92,16 @@ def _refuse(problems: Sequence[str]) -> NoReturn:
 def _load(path: str) -> Config:
     result = load_once(path)
     if result.config is None:
-        # The advisories would bury the errors. Before the switch, each crontab has one.
-        errors = tuple(each for each in result.findings if each.severity is Severity.ERROR)
-        print_findings(structs.replace(result, findings=errors), "text")
+        _print_errors(result)
         remedy = "correct them" if os.geteuid() == 0 else "repeat the command with sudo"
         _refuse([f"{path} has errors; {remedy}"])
     return result.config
+
+
+def _print_errors(result: LoadResult) -> None:
+    # The advisories would bury the errors. Before the switch, each crontab has one.
+    errors = tuple(each for each in result.findings if each.severity is Severity.ERROR)
+    print_findings(structs.replace(result, findings=errors), "text")
 
 
 def _is_imported(job: Job, host: str) -> bool:
@@ -134,6 +136,28 @@ def _find_active_lines(crontabs: dict[str, list[str]], jobs: Sequence[Job]) -> d
             if not line.startswith(MARK) and (job := by_line.get((path, marks.hash_line(line)))):
                 active[path][number] = job
     return dict(active)
+
+
+def _plan_edits(
+    machine: Machine, crontabs: dict[str, list[str]], leaving: dict[str, dict[int, Job]], jobs: Sequence[Job]
+) -> Iterator[Edit]:
+    """Yield the change of each crontab. One that has left cron before gets a new note."""
+    files = defaultdict[str, set[str]](set)
+    for job in jobs:
+        files[_get_line(job)[0]].add(os.path.abspath(job.source.rpartition(":")[0]))
+    for path, spool in machine.list_paths():
+        if not (lines := crontabs.get(path)):
+            continue
+        cron, is_system = machine.choose_cron(spool), spool is None
+        marked = notes.remove_additions(marks.add_marks(lines, leaving.get(path, ())))
+        marked = notes.add_note(marked, " and ".join(sorted(files[path])))
+        if cron is Cron.CRONIE and not is_system:
+            marked = list(notes.add_spacers(marked))
+        was_readable = syntax.check_file(cron, lines, is_system=is_system) is None
+        if was_readable and (found := syntax.check_file(cron, marked, is_system=is_system)):
+            _refuse([f"{path}: after the switch, {found[1].cause}; shorten it, and import again"])
+        if marked != lines:
+            yield Edit(machine.root + path, marks.encode_lines(lines), marks.encode_lines(marked))
 
 
 def _check_service(machine: Machine) -> Iterator[str]:
@@ -187,65 +211,56 @@ def _check_jobs(config: Config, machine: Machine, leaving: dict[str, dict[int, J
 
 @switch_command.command("to-cron")
 @_CONFIG_OPTION
+@click.option(
+    "--all", "is_all", is_flag=True, help="Also restore the lines of jobs that fail over, on the last server."
+)
 @click.pass_context
-def to_cron_command(context: click.Context, path: str) -> int:
-    """Put all imported lines back into cron. Stop and disable the service first.
+def to_cron_command(context: click.Context, path: str, is_all: bool) -> int:
+    """Put the imported lines back into cron. Stop and disable the service first.
 
     \b
     cronstable switch to-cron
 
-    This also works if the configuration is broken. A line that a tool has written back is not added a second time.
-    The command names each imported job that has no line in cron afterwards, and then exits with 1.
+    In a cluster, the lines of jobs that fail over stay marked, because the other nodes go on to run them. Without a
+    cluster, or with --all, this also works if the configuration is broken. A line that a tool has written back is not
+    added a second time. The command names each imported job that has no line in cron afterwards, and then exits with 1.
     """
     machine = context.find_object(Machine) or Machine()
     try:
         crontabs = [crontab for crontab, _ in machine.list_paths()]
     except OSError as error:
         _refuse([f"{error.filename} cannot be read: {error.strerror}; repeat the command with sudo"])
+    config = _load_for_way_back(path, is_all=is_all)
+    kept: dict[str, dict[int, Job]] = {}
+    if config is not None:
+        machine = machine.named_as_in(config.jobs)
+        if not is_all:
+            kept = way_back.find_lines_to_keep(machine, config)
     count = 0
-    has_error = False
+    errors = []
     # The service has stopped, so one file that cannot be written must not keep the others from cron.
     for crontab in crontabs:
         try:
-            count += _put_back(machine, crontab)
+            count += way_back.put_back(machine, crontab, kept.get(os.path.realpath(machine.root + crontab), {}))
         except OSError as error:
-            say(f"{crontab} was not changed: {error.strerror}; correct that, and repeat the command")
-            has_error = True
+            errors.append(f"{crontab} was not changed: {error.strerror}; correct that, and repeat the command")
     click.echo(f"Put {format_count(count, 'line')} back into cron.")
-    config = load_once(path, offline=True).config
     if config is None:
-        say(f"warning: {path} cannot be loaded, so check yourself that cron has a line for each of its jobs")
+        remarks = [f"warning: {path} cannot be loaded, so {_UNCHECKED}"]
     else:
-        for message in _describe_jobs_without_lines(machine.named_as_in(config.jobs), config):
-            say(message)
-            has_error = True
-    return 1 if has_error else 0
+        result = way_back.Result(machine, config, [job for lines in kept.values() for job in lines.values()])
+        errors += result.list_errors(is_last_server=is_all)
+        remarks = list(result.list_remarks(is_last_server=is_all))
+    for message in (*errors, *remarks):
+        say(message)
+    return 1 if errors else 0
 
 
-def _describe_jobs_without_lines(machine: Machine, config: Config) -> Iterator[str]:
-    """Name the imported jobs that cron does not run. A deployment or a user may have removed their marked lines."""
-    enabled = (job for job in config.jobs if job.options.enabled)
-    jobs = [job for job in enabled if job.options.imported_from.get("host") == machine.host]
-    # Equal lines have the same checksum, and are all found as one of their jobs.
-    in_cron = [each.job.options.imported_from for each in find_duplicates(jobs, machine, machine.host)]
-    found = {(origin["crontab"], origin["lineChecksum"]) for origin in in_cron}
-    by_file = defaultdict[str, list[str]](list)
-    for job in jobs:
-        if not _is_imported(job, machine.host) or _get_line(job) not in found:
-            by_file[job.source.rpartition(":")[0]].append(job.name)
-    for file, names in by_file.items():
-        yield f"cron has no line for {format_names(names, _NAMED_JOBS)}; copy each from {file} into its crontab"
-
-
-def _put_back(machine: Machine, path: str) -> int:
-    """Remove the marks of one crontab. Return the number of lines that cron gains."""
-    lines = machine.read_lines(path, MAX_CONFIG_BYTES)
-    marked = sum(line.startswith(MARK) for line in lines)
-    if not marked:
-        return 0
-    restored = marks.remove_marks(lines)
-    apply_edits([Edit(machine.root + path, marks.encode_lines(lines), marks.encode_lines(restored))])
-    dropped = len(lines) - len(restored)
-    if dropped:
-        say(f"{path}: it already has {format_count(dropped, 'imported line')} again, which it keeps only once")
-    return marked - dropped
+def _load_for_way_back(path: str, *, is_all: bool) -> Config | None:
+    """Return the configuration, or None if it has errors. Refuse if those may hide jobs that fail over."""
+    result = load_once(path, offline=True)
+    if result.config is None and not is_all and way_back.may_have_cluster(result):
+        _print_errors(result)
+        problem = f"{path} has errors, so it is unknown which jobs fail over to other nodes"
+        _refuse([f"{problem}; correct them, or on the last server run `cronstable switch to-cron --all`"])
+    return result.config

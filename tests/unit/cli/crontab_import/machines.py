@@ -72,5 +72,5 @@ class Server:
     def leave_cron(self):
         return self.run(switch_command, "from-cron", "-c", str(self.folder))
 
-    def go_back(self):
-        return self.run(switch_command, "to-cron", "-c", str(self.folder))
+    def go_back(self, *options):
+        return self.run(switch_command, "to-cron", "-c", str(self.folder), *options)

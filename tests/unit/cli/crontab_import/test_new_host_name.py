@@ -16,4 +16,4 @@ def test_a_second_import_and_the_switch_go_on_under_the_former_name(server):
         "web1.cron.d-mail.send": ("web1",),
     }
     assert server.leave_cron().code == 0
-    assert server.read(SHOP) == f"#moved-to-cronstable {LINE}"
+    assert server.read(SHOP).endswith(f"\n#moved-to-cronstable {LINE}")

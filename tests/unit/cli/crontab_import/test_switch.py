@@ -1,13 +1,14 @@
 """``cronstable switch`` moves all lines or none, and finds those that are back."""
 
 import os
+import re
 import subprocess
 
 import pytest
 
 from cronstable_daemon.system_cron.duplicates import find_duplicates
 from cronstable_daemon.system_cron.marks import MARK
-from tests.unit.cli.crontab_import.machines import DEBIAN, SPOOL, as_root
+from tests.unit.cli.crontab_import.machines import CRONIE, DEBIAN, SPOOL, as_root
 
 pytestmark = as_root
 USER, ROOT = f"{SPOOL}/daemon", f"{SPOOL}/root"
@@ -83,7 +84,36 @@ def test_the_refusal_of_a_printed_file_names_the_steps_that_work(server):
     (server.folder / "from-cron.yaml").unlink()
     server.import_into({})
     assert server.leave_cron().code == 0
-    assert server.read(ROOT) == f"{MARK}@daily /backup\n"
+    assert server.read(ROOT).endswith(f"\n{MARK}@daily /backup\n")
+
+
+def test_the_note_says_once_where_the_jobs_are_and_keeps_no_later_line_from_moving(server):
+    server.import_into(DEBIAN | {ROOT: "# mine\n@daily /a\n"})
+    server.leave_cron()
+    assert server.import_into({ROOT: server.read(ROOT) + "@daily /b\n"}).staying == []
+    server.leave_cron()
+    own, place, effect, _, *marked = server.read(ROOT).splitlines()
+    assert (own, marked) == ("# mine", [f"{MARK}@daily /a", f"{MARK}@daily /b"])
+    assert place.endswith(f"{server.folder}/web1.root.2.yaml and {server.folder}/web1.root.yaml")
+    assert "no effect. `cronstable status` shows" in effect
+
+
+def test_cronie_gets_no_block_of_comments_that_it_refuses(server):
+    name = "var/spool/cron/root"
+    text = "".join(f"@daily /bill {number} {'ü' * 200}\n" for number in range(170)) + "#Ansible: b\n@daily /b\n"
+    server.import_into(CRONIE | {name: text})
+    before = server.read(name)
+    assert server.leave_cron().code == 0
+    switched = server.read(name)
+    assert max(map(len, re.findall(r"(?m)(?:^#.*\n)+", switched))) < 32_768 < len(switched) / 2
+    assert "#Ansible: b\n@daily /b\n" in switched
+    assert (server.leave_cron().code, server.read(name)) == (0, switched)
+    assert (server.go_back().code, server.read(name)) == (0, before)
+
+
+def test_nothing_moves_from_a_crontab_that_cronie_refuses_for_its_comments(server):
+    done = server.import_into(CRONIE | {"var/spool/cron/root": "# old\n" * 5500 + "@daily /a\n"})
+    assert (done.jobs, "comments in a row" in done.err) == ({}, True)
 
 
 def test_a_line_whose_job_was_deleted_stays(imported):
