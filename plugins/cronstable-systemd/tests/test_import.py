@@ -247,12 +247,12 @@ def test_a_unit_for_all_users_says_whom_it_is_imported_for(import_for_alice):
 @pytest.mark.parametrize(
     ("name", "start", "piece", "end", "code"),
     [
-        ("backup.service", "MemoryMax=", "1", "%", 0),
-        ("backup.service", "MemoryMax=", "0", "%", 0),
+        ("backup.service", "MemoryMax=", "1", "%", 1),
+        ("backup.service", "MemoryMax=", "0", "%", 1),
         ("backup.service", "TimeoutStopSec=", "1", "x", 1),
         ("env", "", "\n", "", 0),
-        ("env", "A=''", " ", "x", 0),
-        ("env", "A=", "\\", "", 0),
+        ("env", "A=''", " ", "x", 1),
+        ("env", "A=", "\\", "", 1),
     ],
 )
 def test_a_megabyte_of_one_character_is_read(convert, tmp_path, name, start, piece, end, code):
@@ -303,31 +303,95 @@ def test_the_environment_file_wins_as_in_systemd(convert, tmp_path):
 
 def test_an_environment_file_is_found_as_systemd_finds_it(convert, tmp_path):
     files = f"EnvironmentFile={tmp_path}/*.env\nEnvironmentFile=relative\n"
-    (job,), remarks = convert(service=SERVICE + files, others={"1.env": "", "2.env": 'WORD="se\\$ame"\n'})
+    (job,), remarks = convert(service=SERVICE + files, others={"2.env": ""})
     assert job["env_file"] == f"{tmp_path}/2.env"
-    assert [remark.partition(",")[0].partition(";")[0] for remark in remarks] == [
+    assert [remark.partition(",")[0] for remark in remarks] == [
         "backup.service:11: the wildcard is expanded only now",
         "backup.service:12: this file is left out",
-        "backup.service:11: 1.env is left out",
+    ]
+
+
+def test_a_timer_stays_if_its_job_would_get_other_variables(convert, tmp_path):
+    others = {"1.env": "", "2.env": 'WORD="se\\$ame"\n'}
+    jobs, remarks = convert(service=f"{SERVICE}EnvironmentFile={tmp_path}/*.env\n", others=others, code=1)
+    assert jobs == []
+    assert [remark.partition(",")[0].partition(";")[0] for remark in remarks] == [
+        "backup.service:11: the job would not read 1.env",
         "2.env:1: WORD keeps backslashes that systemd removes",
     ]
 
 
 @pytest.mark.parametrize(
-    ("line", "remark"),
+    ("lines", "line", "words"),
     [
-        ("[Unit]\nConditionACPower=false", "12: the job runs without the condition ConditionACPower"),
-        ("ProtectSystem=strict\nPrivateTmp=yes\nProtectHome=no", "11: the job runs without the sandbox setting Prot"),
-        ("MemoryMax=20%", "11: MemoryMax is lost"),
-        ("Restart=on-failure", "11: Restart is lost"),
-        ("CPUQuota=20%", "11: not carried over: CPUQuota"),
-        ("just words", "11: the line is ignored"),
+        ("[Unit]\nConditionACPower=false", 12, "without the condition ConditionACPower; test it with ExecCondition"),
+        ("[Unit]\nAssertPathExists=/mnt\nConditionHost=", 12, "AssertPathExists"),
+        ("[Unit]\nRequires=db.service\nRequires=\nRequires=network.target", 12, "Requires"),
+        ("[Unit]\nAfter=network.target dump.service", 12, "After"),
+        ("[Unit]\nRequiresMountsFor=/mnt", 12, "RequiresMountsFor"),
+        ("[Unit]\nOnFailure=mail@%n.service", 12, "OnFailure"),
+        ("ExecStopPost=/bin/start-shop", 11, "would not clean up with ExecStopPost"),
+        ("ProtectSystem=strict\nPrivateTmp=yes\nProtectHome=no", 11, "setting ProtectSystem, PrivateTmp;"),
+        ("CapabilityBoundingSet=", 11, "CapabilityBoundingSet"),
+        ("LoadCredential=key:/etc/key", 11, "LoadCredential"),
+        ("StateDirectory=backup", 11, "StateDirectory"),
+        ("StandardOutput=append:/var/log/backup", 11, "StandardOutput"),
+        ("MemoryMax=20%", 11, "MemoryMax"),
+        ("Restart=on-failure\nRestartSec=5", 11, "by Restart;"),
+        ("RemainAfterExit=yes", 11, "RemainAfterExit"),
+        ("CPUQuota=20%", 11, "CPUQuota"),
+        ("KeyOfTomorrow=no", 11, "KeyOfTomorrow"),
+        ("Type=forking", 11, "Type=forking"),
+        ("User=daemon\nExecStartPre=+/bin/mount /mnt", 12, "rights of root"),
+        ("ExecStartPre=@/bin/busybox sync", 11, "after @"),
+        ("ExecStartPre=|sync", 11, "shell"),
+        ("Environment=\"C='a b'\"\nExecStartPre=/bin/echo $C", 12, "$C"),
     ],
 )
-def test_a_setting_that_is_lost_gets_one_warning(convert, line, remark):
+def test_a_timer_whose_job_would_differ_stays_with_systemd(convert, lines, line, words):
+    jobs, (found,) = convert(service=f"{SERVICE}{lines}\n", code=1)
+    assert jobs == []
+    assert found.startswith(f"backup.service:{line}: ")
+    assert words in found
+    assert found.endswith("; backup.timer is left out, and stays with systemd")
+
+
+def test_each_obstacle_of_the_timer_a_drop_in_and_a_link_is_named(convert):
+    others = {"service.d/all.conf": "[Service]\nPrivateTmp=yes\n", "backup.service.requires/mnt.mount": ""}
+    jobs, remarks = convert(f"[Unit]\nConditionHost=db1\n{TIMER}", others=others, code=1)
+    places = ["backup.timer:2", "service.d/all.conf:2", "backup.service.requires/mnt.mount"]
+    assert (jobs, [remark.partition(": ")[0] for remark in remarks]) == ([], places)
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "[Unit]\nWants=network-online.target backup.timer\nAfter=network-online.target\nDocumentation=man:backup",
+        "[Unit]\nConditionHost=db1\nConditionPathExists=",
+        "PrivateTmp=yes\nPrivateTmp=no\nExecStopPost=/bin/true\nExecStopPost=",
+        "StandardOutput=journal\nSyslogIdentifier=backup\nRestart=no\nMemoryAccounting=yes",
+        "[X-Tool]\nOwner=shop\n[Install]\nWantedBy=multi-user.target",
+    ],
+)
+def test_a_harmless_setting_changes_nothing(convert, lines):
+    assert convert(service=f"{SERVICE}{lines}\n") == ([JOB], [])
+
+
+@pytest.mark.parametrize(
+    ("line", "remark"), [("IOSchedulingClass=idle", "IOSchedulingClass is lost"), ("just words", "the line is ignored")]
+)
+def test_a_small_difference_gets_one_warning(convert, line, remark):
     jobs, (found,) = convert(service=f"{SERVICE}{line}\n")
-    assert found.startswith(f"backup.service:{remark}")
-    assert [job["name"] for job in jobs] == ["backup"]
+    assert found.startswith(f"backup.service:11: {remark}")
+    assert jobs == [JOB]
+
+
+def test_the_output_says_to_disable_only_the_imported_timers(convert, tmp_path):
+    others = {"copy.timer": TIMER, "copy.service": f"{SERVICE}PrivateTmp=yes\n", "lone\n.timer": TIMER}
+    convert(others=others, code=1)
+    _, command, staying, *_ = run_import(tmp_path)[1].splitlines()
+    assert command == "#   sudo systemctl disable --now backup.timer"
+    assert "do not disable them: copy.timer, lone\\n.timer" in staying
 
 
 @pytest.mark.parametrize(
@@ -360,7 +424,7 @@ def test_every_installed_timer_is_imported_or_explained(folder, tmp_path):
         pytest.skip("no timer is installed: apt-get install systemd")
     _, text, remarks = run_import(folder)
     imported = {job["name"] for job in yaml.safe_load(text)["jobs"]}
-    assert imported
+    assert imported or "stays with systemd" in remarks
     assert [name for name in timers - imported if f"{name}.timer is left out" not in remarks] == []
     # Only root may run a job as another user.
     assert [error for error in list_errors(text, tmp_path) if "root" not in error] == []

@@ -1,7 +1,8 @@
 """The command line of the importer."""
 
 import os
-from collections.abc import Container, Sequence
+import shlex
+from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
 from typing import Final
@@ -23,10 +24,13 @@ _DEFAULTS: Final = {
     "killTimeout": 90,
 }
 _HEAD: Final = """\
-# Disable the timers before you load this file, or both will run.
 # A job without `user` runs as the daemon's user.
 # In a cluster, each job runs on one node. For work on a certain machine, see clusterPolicy and onNodes.
 """
+
+
+class _WouldDiffer(Exception):
+    """A job would not do what its timer does. ``args`` has the reasons, each with its place and its remedy."""
 
 
 @click.command("systemd")
@@ -39,8 +43,9 @@ def systemd_command(paths: Sequence[Path], user: str | None) -> int:
     cronstable import systemd /etc/systemd/system > jobs.yaml
     cronstable import systemd /lib/systemd/system/pg_dump@15-main.timer
 
-    A timer that is not enabled becomes a disabled job. Differences in behaviour are listed on standard error. A timer
-    that is left out makes the exit code 1.
+    A timer stays with systemd if its job would do something else, as without its condition or its sandbox. The exit
+    code is then 1. Standard error has each reason, and the smaller differences. The output begins with the command that
+    disables the imported timers. A timer that is not enabled becomes a disabled job.
     """
     try:
         account = None if user is None else find_account(user)
@@ -56,20 +61,46 @@ def systemd_command(paths: Sequence[Path], user: str | None) -> int:
     aliases = {name for name, path in timers.items() if _is_alias(path, timers)}
     wanted = sorted(timers.keys() - templates - aliases)
     jobs: list[Json] = []
+    imported: dict[str, Manager] = {}
     for name in wanted:
         try:
-            job, remarks = _import(timers[name], get_manager(find_folder(timers[name])))
+            manager = get_manager(find_folder(timers[name]))
+            job, remarks = _import(timers[name], manager)
             jobs.append(job)
+            imported[name] = manager
+        except _WouldDiffer as error:
+            remarks = [f"{reason}; {name} is left out, and stays with systemd" for reason in error.args]
         except UnknownUser as error:
             remarks = [f"{timers[name]}: {error}; {name} is left out"]
         except NotConvertible as error:
             remarks = [f"{error}; {name} is left out"]
         for remark in remarks:
-            click.echo(remark if remark.isprintable() else ascii(remark), err=True)
+            click.echo(_make_printable(remark), err=True)
     config = format_config({"defaults": _DEFAULTS, "jobs": jobs}, verbatim=("command", "shell"))
+    steps = "".join(f"# {_make_printable(line)}\n" for line in _list_steps(wanted, imported))
     # YAML is UTF-8 in any locale.
-    click.echo((_HEAD + config).encode(errors="backslashreplace"), nl=False)
+    click.echo((steps + _HEAD + config).encode(errors="backslashreplace"), nl=False)
     return int(len(jobs) < len(wanted))
+
+
+def _make_printable(text: str) -> str:
+    return text if text.isprintable() else ascii(text)
+
+
+def _list_steps(wanted: Sequence[str], imported: Mapping[str, Manager]) -> Iterator[str]:
+    """Yield the lines that say which timers to disable, and which to keep."""
+    by_user: dict[str | None, list[str]] = {}
+    for name, manager in imported.items():
+        by_user.setdefault(manager.user.name if manager.user else None, []).append(name)
+    if by_user:
+        yield "Disable these timers before you load this file, or both will run:"
+    for user, names in by_user.items():
+        if user is None:
+            yield f"  sudo systemctl disable --now {shlex.join(names)}"
+        else:
+            yield f"  systemctl --user disable --now {shlex.join(names)}  # as {user}"
+    if staying := [name for name in wanted if name not in imported]:
+        yield f"These timers have no job here, so do not disable them: {', '.join(staying)}"
 
 
 def _find_timers(path: Path) -> list[Path]:
@@ -96,6 +127,8 @@ def _import(path: Path, manager: Manager) -> tuple[Json, list[str]]:
         raise NotConvertible(path, "there is no such file")
     service = _read_service(timer, folders)
     job = convert(timer, service)
+    if timer.obstacles or service.obstacles:
+        raise _WouldDiffer(*timer.obstacles, *service.obstacles)
     if manager.enabled is not None and timer.name not in manager.enabled:
         job["enabled"] = False
         timer.remarks.append(f"{timer.path}: {name} is not enabled, so its job has `enabled: false`")

@@ -84,14 +84,15 @@ def _read(service: Unit, key: str, quoted: Container[str], *, has_user: bool) ->
             if not program:
                 raise NotConvertible(setting.place, f"{key} names no program")
             if "@" in prefixes:
-                service.remark(setting, "the program gets its own name, not the one after @")
+                service.refuse(setting, "the program would not get the name after @", "start it through a link")
+            if program.startswith("|"):
+                service.refuse(setting, "the job would not use the user's shell for |", "write `sh -c`")
             if has_user and ("+" in prefixes or "!" in prefixes):
-                service.remark(setting, "this command ran as root, and now runs as the job's user")
+                service.refuse(setting, "this command would lose the rights of root", "give it a timer of its own")
             split = (match[1] for word in arguments if (match := _SPLIT_VARIABLE.fullmatch(word)))
             for name in dict.fromkeys(name for name in split if name in quoted):
-                service.remark(setting, f"the shell keeps the quotes and backslashes in ${name}, which systemd removes")
-            if "@" in prefixes:
-                arguments = arguments[1:]  # The first word is the program's argv[0].
+                reason = f"the shell would keep the quotes and backslashes in ${name}, which systemd removes"
+                service.refuse(setting, reason, "write its words into the command")
             yield _Command(key, prefixes, [program, *arguments])
 
 

@@ -1,4 +1,4 @@
-"""Converts a timer and its service to a job, and names each setting that is lost."""
+"""Converts a timer and its service to a job."""
 
 import glob
 import math
@@ -13,37 +13,21 @@ from cronstable.api import Json, read_text_file
 from cronstable_systemd.commands import convert_commands
 from cronstable_systemd.env_files import parse_env_file
 from cronstable_systemd.exit_codes import read_success_codes
+from cronstable_systemd.losses import judge_losses
 from cronstable_systemd.schedules import convert_timer
 from cronstable_systemd.units import NotConvertible, Setting, Unit
 from cronstable_systemd.values import expand, parse_span, split_words
 
-_HARMLESS: Final = re.compile(
-    r"Description|Documentation|DefaultDependencies|AccuracySec|FixedRandomDelay|RemainAfterElapse|Syslog\w+|X-.*"
-)
 _WILDCARD: Final = re.compile(r"[*?[]")
 _MAX_PATTERN_LENGTH: Final = 1024
 """``glob`` recurses for each folder of a pattern, and would fail on a much longer one."""
-_DEFAULT_OUTPUTS: Final = ("journal", "syslog", "inherit", "null")
-_LOSSES: Final = {
-    r"(Condition|Assert)\w+": "the job runs without the condition {}; test it in the command",
-    r"(Protect|Private|Restrict|SystemCall|ReadOnly|ReadWrite|Inaccessible|Capability|Ambient|Root|Device|IPAddress)\w+"
-    r"|Bind\w*Paths|NoNewPrivileges|LockPersonality|MemoryDenyWriteExecute|DynamicUser|Proc\w+|RemoveIPC": (
-        "the job runs without the sandbox setting {}"
-    ),
-    r"After|Before|Wants|Requires\w*|Requisite|BindsTo|PartOf|Conflicts": (
-        "no unit is started or waited for ({}); `after` orders jobs"
-    ),
-    r"Restart\w*": "{} is lost; `onFailure.retry` repeats a failed run",
-    r"OnFailure|OnSuccess": "{} is lost; use `alert` or `after`",
-    r"Standard\w+": "{} is lost; redirect the stream in the command",
-    r".*": "not carried over: {}",
-}
+_PLAIN_TYPES: Final = ("oneshot", "simple", "exec", "idle")
 _PRIORITIES: Final = ((15, "idle"), (1, "below-normal"), (0, "normal"), (-7, "above-normal"), (-99, "high"))
 """The lowest nice value of each priority."""
 
 
 def convert(timer: Unit, service: Unit) -> dict[str, Json]:
-    """Return the job. The differences are added to the ``remarks`` of both units."""
+    """Return the job. The differences are added to the ``remarks`` and ``obstacles`` of both units."""
     timing, environment = convert_timer(timer), _read_environment(service)
     account, job = _read_account(service), dict[str, Json](name=timer.name.removesuffix(".timer"))
     for unit in (timer, service):
@@ -52,7 +36,7 @@ def convert(timer: Unit, service: Unit) -> dict[str, Json]:
                 job["description"] = expand(unit, description, description.value)
     path = _choose_env_file(service)
     from_file = {} if path is None else _read_env_file(service, *path, has_environment=bool(environment))
-    has_user = "user" in account and service.user is None
+    has_user = account.get("user", "root") not in ("root", "0") and service.user is None
     codes = read_success_codes(service)
     job |= timing | {"command": convert_commands(service, environment | from_file, codes, has_user=has_user)} | account
     if codes:
@@ -65,7 +49,7 @@ def convert(timer: Unit, service: Unit) -> dict[str, Json]:
         job["environment"] = [{"key": key, "value": value} for key, value in environment.items()]
     job |= dict(_convert_directory(service, account.get("user"))) | dict(_convert_limits(service))
     for unit in (timer, service):
-        _name_losses(unit)
+        judge_losses(unit, (timer.name, service.name))
     return job
 
 
@@ -115,7 +99,7 @@ def _choose_env_file(service: Unit) -> tuple[Setting, str] | None:
         else:
             files.append((setting, pattern))
     for setting, path in files[:-1]:
-        service.remark(setting, f"{path} is left out, because a job has one `env_file`; merge the files")
+        service.refuse(setting, f"the job would not read {path}, because it has one `env_file`", "merge the files")
     return files[-1] if files else None
 
 
@@ -123,12 +107,15 @@ def _read_env_file(service: Unit, setting: Setting, path: str, *, has_environmen
     """Return the variables that systemd takes from the file, and name each line that the job will read otherwise."""
     try:
         found = parse_env_file(read_text_file(path))
+    except PermissionError:
+        service.refuse(setting, f"{path} cannot be checked", "repeat the command with sudo")
+        return {}
     except OSError as error:
         order = "; `environment` will override it, unlike in systemd" if has_environment else ""
         unchecked = "so its quotes and backslashes are not checked"
         service.remark(setting, f"the file cannot be read here ({error.strerror}), {unchecked}{order}")
         return {}
-    service.remarks += [f"{path}:{line}: {text}" for line, text in found.differences]
+    service.obstacles += [f"{path}:{line}: {text}" for line, text in found.differences]
     return found.variables
 
 
@@ -151,8 +138,9 @@ def _convert_directory(service: Unit, user: str | None) -> Iterator[tuple[str, J
 def _convert_limits(service: Unit) -> Iterator[tuple[str, Json]]:
     kind = service.get("Service", "Type")
     start, whole = service.get("Service", "TimeoutStartSec", "TimeoutSec"), service.get("Service", "RuntimeMaxSec")
-    if kind is not None and kind.value == "forking":
-        service.remark(kind, "the run ends when its first process exits")
+    if kind is not None and kind.value not in _PLAIN_TYPES:
+        remedy = "keep the command in the foreground, with Type=oneshot"
+        service.refuse(kind, f"a job only waits for its command to exit, unlike Type={kind.value}", remedy)
     # Only a oneshot service is starting for as long as it runs, and RuntimeMaxSec does not apply to it.
     timeout = start if kind is not None and kind.value == "oneshot" else whole
     stop = service.get("Service", "TimeoutStopSec", "TimeoutSec")
@@ -163,21 +151,8 @@ def _convert_limits(service: Unit) -> Iterator[tuple[str, Json]]:
         if size := re.fullmatch(r"(0*+[1-9][0-9]*+(?:\.[0-9]++)?|0\.[0-9]++) ?([KMGT]?)B?", memory.value):
             yield "memoryLimit", f"{size[1]}{size[2]}{'iB' if size[2] else 'B'}"
         elif memory.value != "infinity":
-            service.remark(memory, f"{memory.key} is lost; give `memoryLimit` a size such as 2GiB")
+            service.refuse(memory, f"the job would run without {memory.key}", "write a size such as 2G")
     if (nice := service.get("Service", "Nice")) is not None:
         if not re.fullmatch(r"[-+]?[0-9]{1,2}", nice.value):
             raise NotConvertible(nice.place, "Nice is not a number from -20 to 19")
         yield "priority", next(name for lowest, name in _PRIORITIES if int(nice.value) >= lowest)
-
-
-def _name_losses(unit: Unit) -> None:
-    """Add one remark for each kind of setting that the conversion has not read."""
-    lost: dict[str, list[Setting]] = {}
-    for setting in unit.list_unread():
-        is_plain_output = setting.key.startswith("Standard") and setting.value in _DEFAULT_OUTPUTS
-        is_off = setting.value.lower() in ("no", "false", "off") and not setting.key.startswith(("Condition", "Assert"))
-        if not (setting.section == "Install" or _HARMLESS.fullmatch(setting.key) or is_plain_output or is_off):
-            text = next(text for pattern, text in _LOSSES.items() if re.fullmatch(pattern, setting.key))
-            lost.setdefault(text, []).append(setting)
-    for text, settings in lost.items():
-        unit.remark(settings[0], text.format(", ".join(each.key for each in settings)))

@@ -4,10 +4,15 @@ import os
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import product
 from pathlib import Path
+from typing import Final
 
 from cronstable.api import read_text_file
 from cronstable_systemd.managers import Account
+
+DEPENDENCY: Final = r"After|Before|Wants|Requires|Requisite|BindsTo|PartOf|Upholds|Conflicts"
+"""The keys that tie a unit to others."""
 
 
 class NotConvertible(Exception):
@@ -31,7 +36,7 @@ class Setting:
 class Unit:
     """The settings of a unit in their order. ``remarks`` collects what the conversion has to say about them.
 
-    ``user`` is the owner of a user's unit.
+    ``obstacles`` has the reasons why a job would do something else. ``user`` is the owner of a user's unit.
     """
 
     name: str
@@ -39,6 +44,7 @@ class Unit:
     user: Account | None = None
     settings: list[Setting] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
+    obstacles: list[str] = field(default_factory=list)
     _read: set[tuple[str, str]] = field(default_factory=set)
 
     def list_values(self, section: str, *keys: str, resets: bool = True) -> list[Setting]:
@@ -58,13 +64,28 @@ class Unit:
         """Return the last assignment to any of the keys, unless it is empty."""
         return next(reversed(self.list_values(section, *keys)), None)
 
-    def list_unread(self) -> list[Setting]:
-        """Return the last assignment to each key that nobody has asked for, unless it is empty."""
-        last = {(each.section, each.key): each for each in self.settings if (each.section, each.key) not in self._read}
-        return [each for each in last.values() if each.value]
+    def group_unread(self) -> dict[str, list[Setting]]:
+        """Return the assignments in force to each key that the conversion has not asked for."""
+        found: dict[str, list[Setting]] = {}
+        for setting in self.settings:
+            key = setting.key
+            if (setting.section, key) in self._read or setting.section.startswith("X-"):
+                continue
+            # An empty bounding set takes all capabilities away. Any other empty value is a reset.
+            if setting.value or key == "CapabilityBoundingSet":
+                found.setdefault(key, []).append(setting)
+            elif family := re.match("Condition|Assert", key):
+                found = {other: each for other, each in found.items() if not other.startswith(family[0])}
+            elif not re.fullmatch(rf"{DEPENDENCY}|OnFailure|OnSuccess|\w+MountsFor", key):  # These have no reset.
+                found.pop(key, None)
+        return found
+
+    def refuse(self, setting: Setting, reason: str, remedy: str) -> None:
+        """Note a difference that keeps the timer with systemd."""
+        self.obstacles.append(f"{setting.place}: {reason}; {remedy}")
 
     def remark(self, setting: Setting, text: str) -> None:
-        """Note a difference in behaviour."""
+        """Note a difference that does not change what the job does."""
         self.remarks.append(f"{setting.place}: {text}")
 
 
@@ -90,7 +111,15 @@ def read_unit(name: str, folders: Sequence[Path], user: Account | None) -> Unit 
     unit = Unit(name, path, user)
     for file in (path, *(drop_ins[each] for each in sorted(drop_ins))):
         _parse(file, unit)
+    unit.settings += _list_linked_units(names, folders)
     return unit
+
+
+def _list_linked_units(names: Sequence[str], folders: Sequence[Path]) -> Iterator[Setting]:
+    """Yield the dependencies that are links, as in ``backup.service.requires``."""
+    for folder, name, key in product(folders, names, ("Wants", "Requires", "Upholds")):
+        for link in sorted((folder / f"{name}.{key.lower()}").glob("*")):
+            yield Setting("Unit", key, link.name, str(link))
 
 
 def _parse(path: Path, unit: Unit) -> None:
@@ -101,6 +130,8 @@ def _parse(path: Path, unit: Unit) -> None:
         key, equals, value = line.partition("=")
         if line.startswith("[") and line.endswith("]"):
             section = line[1:-1]
+        elif line.startswith(".include"):
+            raise NotConvertible(f"{path}:{number}", "the import does not follow .include; use a drop-in")
         elif equals and section:
             unit.settings.append(Setting(section, key.strip(), value.strip(), f"{path}:{number}"))
         else:
