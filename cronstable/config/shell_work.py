@@ -9,7 +9,9 @@ from typing import Final, NamedTuple
 from cronstable.config.shell_text import is_builtin
 
 _WORD: Final = r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`|\$\((?:[^()]|\([^()]*\))*\)|[^\s;&|()<>])++"""
-_TOKEN: Final = re.compile(rf"#.*|<<(?s:.*)|[\d&]?[<>]+&? *{_WORD}|(?P<end>&&|\|[|&]|[;&|()\n])|(?P<word>{_WORD})")
+_TOKEN: Final = re.compile(
+    rf"#.*|<<(?s:.*)|(?P<redirection>[\d&]?[<>]+&? *{_WORD})|(?P<end>&&|\|[|&]|[;&|()\n])|(?P<word>{_WORD})"
+)
 """A comment, a here-document, a redirection, the end of a command, or a word. ``shlex`` would split ``$(a b)``."""
 _QUOTING: Final = re.compile(r"""(['"])(.*?)\1|\\(.)""")
 _MAX_LENGTH: Final = 2000
@@ -25,6 +27,7 @@ _PREPARATION: Final = (
 _SIDE_WORK: Final = (
     rf"{_PROBE}|echo|printf|date|logger|tee|ts|cat|yes|mkdir|touch|git (pull|fetch)|(curl|wget) .*/start"
 )
+_TIDYING: Final = r"rm|rmdir|mv|ln|chmod|chown|find|kill|pkill|curl|wget"
 
 
 class _Step(NamedTuple):
@@ -118,12 +121,34 @@ def list_needs(text: str) -> list[str]:
 def split_commands(text: str) -> list[list[str]]:
     """Return the words of each command in ``text``, without quotes and redirections."""
     commands: list[list[str]] = [[]]
-    for token in _TOKEN.finditer(text[:_MAX_LENGTH]):
-        if token["end"]:
+    for kind, token in list_tokens(text):
+        if kind == "end":
             commands.append([])
-        elif token["word"]:
-            commands[-1].append(_QUOTING.sub(r"\2\3", token["word"]))
+        elif kind == "word":
+            commands[-1].append(token)
     return [words for words in commands if words]
+
+
+def list_tokens(text: str) -> Iterator[tuple[str, str]]:
+    """Yield the kind and the unquoted text of each ``word``, ``redirection`` and ``end`` of a command."""
+    for token in _TOKEN.finditer(text[:_MAX_LENGTH]):
+        if token.lastgroup is not None:
+            yield token.lastgroup, _QUOTING.sub(r"\2\3", token[0])
+
+
+def find_script(words: list[str]) -> str | None:
+    """Return the script that a command gives to a shell, as in ``nice sh -c 'a > b'``."""
+    for layer in _unwrap(words, 0):
+        inner = _find_launched(layer)
+        if inner and _match_start(_TAKES_SCRIPT, layer) and re.search(r"[\s;>]", inner[0]):
+            return inner[0]
+    return None
+
+
+def is_chore(words: list[str]) -> bool:
+    """Return True if a command only prepares, announces or tidies up the work."""
+    commands = list_commands(shlex.join(words))
+    return all(_is_preparation(inner) or _match_start(f"{_SIDE_WORK}|{_TIDYING}", inner) for inner in commands)
 
 
 def find_work(commands: Sequence[list[str]]) -> list[str] | None:

@@ -9,6 +9,7 @@ from msgspec import Struct
 from cronstable.config.jobs import JobCollector
 from cronstable.config.merge import Layer
 from cronstable.config.report_sections import parse_notifier_settings
+from cronstable.config.validation.run_results import check_searched_command
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Job, JobOptions, Json, reads_stdout
 from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, OnLeaseLost, OnMissed, read_retry_policy
@@ -238,6 +239,9 @@ def check_jobs(job_set: JobCollector, jobs: Sequence[Job], sections: Collection[
     _check_competing_nodes(job_set, jobs)
     _check_process_defaults(job_set, jobs)
     _check_reports(job_set, jobs, plugins)
+    for job in job_set.jobs:  # The line of a crontab can get its texts from `sharedDefaults`.
+        for problem in check_searched_command(job):
+            job_set.report_at(job.name, problem, "cronstable")
     if job_set.by_name:
         for layer in job_set.list_unused_defaults():
             hint = "rename it to `sharedDefaults` to reach the jobs of all files, or move it to the file of its jobs"

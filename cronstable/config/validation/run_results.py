@@ -1,10 +1,27 @@
 """Checks the keys that say how a run's exit code and output are judged."""
 
+import re
+import shlex
 from collections.abc import Iterator
+from typing import Final
 
-from cronstable.model.finding import Problem
-from cronstable.model.job import JobOptions
+from cronstable.model.finding import Problem, Severity
+from cronstable.model.job import Job, JobOptions
 from cronstable.plugin.descriptors import RunnerBackend
+lazy from cronstable.config.shell_output import find_diversion
+
+_PATTERN_SIGNS: Final = (
+    r"^\s*[^|\s].*\|.*[^|\s]\s*$",  # ERROR|FATAL, but not a column of a log, as in "| ERROR |"
+    r"[^.]\.[*+]|^\.[*+]",
+    r"^\^|[^\s$]\$$",
+    r"\\[bdsw](?![a-z])|\\[.\[(]",
+    r"\(\?[i:]",
+    r"\[(0-9|a-z|A-Z|\^|\[:)|\[(?i:(?P<letter>[a-z])(?P=letter))\]",  # [0-9] and [Ee], but not [ERROR]
+    r"^\*\w|[\w:-]\*(\w|$)",
+    r"^/.+/i$",
+)
+"""What a regular expression or a wildcard has, and a line of a log seldom does."""
+_CHECKED_LENGTH: Final = 200
 
 
 def check_output_texts(options: JobOptions) -> Iterator[Problem]:
@@ -16,6 +33,21 @@ def check_output_texts(options: JobOptions) -> Iterator[Problem]:
         elif "\n" in text or "\r" in text:
             message = "the text has a line break, but each line is searched alone"
             yield Problem(path, message, hint="write each text on one line, as an item of its own")
+        elif any(re.search(sign, text[:_CHECKED_LENGTH]) for sign in _PATTERN_SIGNS):
+            message = "this text looks like a pattern, but `outputContains` searches for exactly these characters"
+            hint = "write each plain text as an item of its own, as in [ERROR, FATAL]"
+            yield Problem(path, message, Severity.ADVISORY, hint=hint)
+
+
+def check_searched_command(job: Job) -> Iterator[Problem]:
+    """Advise a job with ``failsWhen.outputContains`` whose command sends its output away."""
+    if not (job.options.fails_when.output_contains and job.options.enabled) or job.runner is not None:
+        return
+    text = job.command if isinstance(job.command, str) else shlex.join(job.command)
+    if (place := find_diversion(text)) is not None:
+        message = f"`failsWhen.outputContains` cannot search the output that {job.name} sends to {place}"
+        hint = "remove that from the command; `cronstable logs` then shows the output"
+        yield Problem(("command",), message, Severity.ADVISORY, hint=hint)
 
 
 def check_skip_codes(options: JobOptions) -> Iterator[Problem]:

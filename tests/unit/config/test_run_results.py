@@ -87,3 +87,76 @@ def test_empty_lists_keep_the_id_and_the_definition_of_a_job(load):
     plain, empty = (load(text).config for text in (write(captureStdout=True), write(**contains(skipExitCodes=[]))))
     assert plain.job_set_id == empty.job_set_id
     assert [each.keys for _, each in definitions(plain.jobs)] == [each.keys for _, each in definitions(empty.jobs)]
+
+
+def list_advice(load, text, **files):
+    return [
+        each.message
+        for each in load({"cronstable.yaml": text, **files}, path=".").findings
+        if "outputContains" in each.message
+    ]
+
+
+@pytest.mark.parametrize(
+    ("command", "place"),
+    [
+        ("dump >> /var/log/x 2>&1", "/var/log/x"),
+        ("dump >/dev/null", "/dev/null"),
+        ("dump 2>/dev/null", "/dev/null"),
+        ("dump > result 2>&1", "result"),
+        ("dump &>result", "result"),
+        ("dump >& result", "result"),
+        ('dump > "$LOG"', "$LOG"),
+        ("cd /opt && nice dump >>a.txt && curl https://example.org/ping", "a.txt"),
+        ("dump 2>&1 | /usr/bin/logger -t dump", "logger"),
+        ("dump |& ts >> a.log", "a.log"),
+        ("dump | tee a.log >/dev/null", "/dev/null"),
+        ("(dump; send) > a.log 2>&1", "a.log"),
+        ("{ dump\n} >a.log <<INPUT\nyes\nINPUT\n", "a.log"),
+        ("for shop in a b; do dump $shop; done >a.log", "a.log"),
+        ("exec >>a.log 2>&1\ndump", "a.log"),
+        ("flock /run/a -c 'dump >a.log'", "a.log"),
+        (["sh", "-c", "dump >a.log"], "a.log"),
+        ("chronic dump", "chronic"),
+        ("dump >a.log 2>&1 || cat a.log", "a.log"),
+        ("curl https://example.org/cron >/dev/null", "/dev/null"),
+        ("dump 2>&1", None),
+        ("dump >&2", None),
+        ("dump >/dev/stderr", None),
+        ("dump 2>&1 | tee -a a.log", None),
+        ("dump > catalog.sql", None),
+        ("dump | gzip > shop.gz", None),
+        ("dump < input '>a.log'  # >b.log", None),
+        (["dump", ">a.log"], None),
+        ("cd /opt 2>/dev/null; date >>a.log; dump; rm old 2>/dev/null", None),
+        ("if command -v dump >/dev/null; then dump; fi", None),
+        ("dump && curl https://example.org/ping >/dev/null", None),
+        ("dump >a.log 2>&1; cat a.log", None),
+        ("dump 9>lock", None),
+        ("(" * 2000, None),
+        ("dump |", None),
+    ],
+    ids=lambda value: str(value)[:50],
+)
+def test_a_command_that_sends_its_output_away_gets_an_advisory(load, command, place):
+    advice = list_advice(load, write(contains("ERROR"), {"command": command}))
+    assert [message.partition(" sends to ")[2] for message in advice] == ([place] if place else [])
+
+
+def test_the_line_of_a_crontab_gets_that_advisory_only_with_texts(load):
+    crontab = {"old.crontab": "0 5 * * * dump >>/var/log/dump 2>&1\n"}
+    assert len(list_advice(load, json.dumps({"sharedDefaults": contains("ERROR")}), **crontab)) == 1
+    assert list_advice(load, write(), **crontab) == []
+
+
+PATTERNS = [
+    *("ERROR|FATAL", "ERROR | FATAL", "(a|b|c)", "^ERROR", "failed$", "ERROR.*disk", r"\bERROR\b", r"code \d+"),
+    *("(?i)error", "[Ee]rror", "ORA-[0-9]", "*ERROR*", "ORA-*", r"\[ERROR\]", "/error/i"),
+]
+PLAIN_TEXTS = ["[ERROR]", "| ERROR |", "|E|", "*** Error", "failed...", "Traceback (most", r"C:\data", "/var/x/", "[E]"]
+
+
+@pytest.mark.parametrize("text", [*PATTERNS, *PLAIN_TEXTS])
+def test_a_text_that_looks_like_a_pattern_gets_an_advisory(load, text):
+    advice = list_advice(load, write(**contains("ok", text)))
+    assert ["looks like a pattern" in message for message in advice] == ([True] if text in PATTERNS else [])
