@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from cronstable.config.model import ClusterConfig, Findings
-from cronstable.config.problems import MachineProblem
+from cronstable.config.problems import MachineProblem, SwitchProblem
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.policies import ClusterPolicy
@@ -33,14 +33,17 @@ def excuse_on_follower(problems: Iterable[Problem]) -> Iterator[Problem]:
 
 
 def is_unrunnable(job: Job, problems: Iterable[Problem], findings: Findings) -> bool:
-    """Return True if the job follows the leader, and ``--keep-going`` passes over a problem that fails its runs."""
+    """Return True if the job follows the leader, and the daemon starts with a problem that fails its runs."""
     if not job.options.enabled or not follows_leader(job.options):
         return False
     # A run does not need the secrets of its reporters, and a runner ignores an inherited user.
     needed = _COMMAND_KEYS if job.runner is None else ("environment", job.runner)
     for problem in problems:
-        is_needed = bool(problem.path) and problem.path[0] in needed
-        if is_needed and findings.is_tolerated(replace(problem, path=("jobs", *problem.path))):
+        if not problem.path or problem.path[0] not in needed:
+            continue
+        if isinstance(problem, SwitchProblem) and not findings.offline:
+            return True
+        if findings.is_tolerated(replace(problem, path=("jobs", *problem.path))):
             return True
     return False
 

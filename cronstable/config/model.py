@@ -106,7 +106,7 @@ class Config(Struct, frozen=True, dict=True):
 
     ``faults`` are the errors that ``--keep-going`` has passed over. ``lacks_jobs``: they have left out some jobs, whose
     names may be unknown. ``lacks_edits``: a file with errors is in force with its last valid text.
-    ``unrunnable_jobs`` names the enabled jobs that follow the leader, and whose runs fail because of such an error.
+    ``unrunnable_jobs`` names the enabled jobs that follow the leader, and whose runs would all fail here.
     """
 
     jobs: tuple[Job, ...]

@@ -31,6 +31,11 @@ class LookupProblem(MachineProblem):
     """A missing account, file or secret that each run or message looks up again. Each fails while it is missing."""
 
 
+@dataclass(frozen=True, slots=True)
+class SwitchProblem(MachineProblem):
+    """An account to which this process cannot switch. It is an advisory, because a daemon may have more rights."""
+
+
 def classify(problem: Problem) -> HostProblem:
     """Return the problem with its kind. A plugin's problem has none of its own."""
     if isinstance(problem, HostProblem):

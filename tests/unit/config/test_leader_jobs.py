@@ -1,10 +1,12 @@
 """What a node needs for the jobs that follow the leader, with ``--keep-going`` and with ``cluster.neverLead``."""
 
 import json
+import os
 
 import pytest
 
 from cronstable.config import load
+from cronstable.config.validation import accounts
 from cronstable.model.finding import Severity
 from tests.daemons import DUE, get_plugins
 
@@ -41,6 +43,30 @@ def read(tmp_path):
 def test_a_job_is_unrunnable_without_its_account_or_file(read, keys):
     assert read(keys, keep_going=True).config.unrunnable_jobs == ("job",)
     assert read({**keys, "clusterPolicy": "EveryNode"}, keep_going=True).config.unrunnable_jobs == ()
+
+
+@pytest.mark.parametrize("keep_going", [True, False])
+@pytest.mark.parametrize(
+    ("keys", "ids", "has_capabilities", "can_run"),
+    [
+        ({"user": "root"}, (4711, 4711), False, False),
+        ({"group": 0}, (4711, 4711), False, False),
+        ({"user": 4711, "group": 4711}, (4711, 4711), False, True),
+        ({"user": 1}, (1, 4711), False, False),
+        ({"user": "daemon"}, (0, 0), True, True),
+        ({"user": "daemon"}, (0, 0), False, False),
+        ({"user": "root"}, (0, 0), False, True),
+        ({"user": 4711}, (0, 0), True, False),
+    ],
+)
+def test_a_job_is_unrunnable_if_the_daemon_cannot_switch(
+    read, monkeypatch, keys, ids, has_capabilities, can_run, keep_going
+):
+    monkeypatch.setattr(os, "geteuid", lambda: ids[0])
+    monkeypatch.setattr(os, "getegid", lambda: ids[1])
+    monkeypatch.setattr(accounts, "_has_switch_capabilities", lambda: has_capabilities)
+    assert read(keys, keep_going=keep_going).config.unrunnable_jobs == (() if can_run else ("job",))
+    assert read({**keys, "clusterPolicy": "EveryNode"}, keep_going=keep_going).config.unrunnable_jobs == ()
 
 
 def test_the_accounts_are_watched_only_for_a_job_that_follows_the_leader(read):
