@@ -1,7 +1,9 @@
 """Chooses the reporters for the messages about a configuration with errors."""
 
 import os
+import re
 from collections.abc import Iterator, Mapping, Sequence, Set
+from fnmatch import fnmatchcase
 from typing import Final
 
 from cronstable.config.validation.accounts import is_other_user
@@ -9,6 +11,7 @@ from cronstable.model.job import Json
 from cronstable.plugin.descriptors import Section
 
 _MAILTO: Final = "mailto"
+_LOCAL_NAME: Final = re.compile(r"[^@]*(@localhost(\.localdomain)?>?)?", re.IGNORECASE)
 _HOOKS: Final = ("alert", "onPermanentFailure", "onFailure")
 
 
@@ -26,17 +29,22 @@ def selects_event(notify: Section, event: str) -> bool:
     return not isinstance(events, list) or event in events
 
 
-def list_refusal_reporters(notify: Section, shared: Section, job_keys: Sequence[Section]) -> tuple[Section, ...]:
+def list_refusal_reporters(
+    notify: Section, shared: Section, job_keys: Sequence[Section], own_names: Set[str]
+) -> tuple[Section, ...]:
     """Return the ``report`` blocks that can tell of a refused start, best first.
 
     ``shared`` is ``sharedDefaults``. ``job_keys`` has the ``defaults`` of the files, and then the keys of the jobs.
     The errors quote root's files, so no block has the ``mailto`` of an ordinary user's job.
+    ``own_names`` are the names of this server.
     """
-    distinct = {repr(block): block for block in _list_blocks(notify, shared, job_keys) if block}
+    distinct = {repr(block): block for block in _list_blocks(notify, shared, job_keys, own_names) if block}
     return tuple(distinct.values())
 
 
-def _list_blocks(notify: Section, shared: Section, job_keys: Sequence[Section]) -> Iterator[Section]:
+def _list_blocks(
+    notify: Section, shared: Section, job_keys: Sequence[Section], own_names: Set[str]
+) -> Iterator[Section]:
     if selects_event(notify, "reload_failure"):
         yield get_reporters(notify)
     yield get_reporters(shared.get("alert"))
@@ -50,7 +58,20 @@ def _list_blocks(notify: Section, shared: Section, job_keys: Sequence[Section]) 
                 block.pop("shell", None)
             if _MAILTO in block and not _may_hear_of_errors(keys, _list_recipients(block), of_users):
                 del block[_MAILTO]
+            if isinstance(section := block.get(_MAILTO), Mapping) and _is_of_other_server(keys, own_names):
+                recipients = {"root" if _LOCAL_NAME.fullmatch(each) else each for each in _list_recipients(block)}
+                block[_MAILTO] = {**section, "to": ", ".join(sorted(recipients))}
             yield block
+
+
+def _is_of_other_server(keys: Section, own_names: Set[str]) -> bool:
+    """Return True if the keys tie a job to other servers. A name in its ``mailto`` may be a stranger's here."""
+    origin, nodes = keys.get("importedFrom"), keys.get("onNodes")
+    if isinstance(origin, Mapping) and origin.get("host"):
+        return str(origin["host"]) not in own_names
+    if not isinstance(nodes, list) or not nodes:
+        return False
+    return not any(fnmatchcase(name, str(pattern)) for name in own_names for pattern in nodes)
 
 
 def _list_recipients_of_users(job_keys: Sequence[Section]) -> set[str]:

@@ -173,7 +173,7 @@ class _Loader(Struct):
         self._watch_zones()
         findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
-        reporters = self._list_refusal_reporters()
+        reporters = self._list_refusal_reporters(node)
         if self.findings.has_errors:
             return LoadResult(None, findings, watched, stamps=self.reader.stamps, reporters=reporters)
         self.reader.clear_cache()
@@ -229,9 +229,10 @@ class _Loader(Struct):
         in_force: Section = {"nodeName": cluster.node_name, "electLeader": cluster.elect_leader}
         return {**self.top.sections, "cluster": {**cluster.section, **in_force}}
 
-    def _list_refusal_reporters(self) -> tuple[Section, ...]:
+    def _list_refusal_reporters(self, node: str) -> tuple[Section, ...]:
         job_keys = [*(defaults.merged for defaults in self._done.values()), *self.options.list_raw_keys()]
-        return list_refusal_reporters(self.top.sections.get("notify", {}), self.job_set.shared.merged, job_keys)
+        notify = self.top.sections.get("notify", {})
+        return list_refusal_reporters(notify, self.job_set.shared.merged, job_keys, {node, self.hostname})
 
     def _apply_log_store(self) -> None:
         sections = [each.descriptor.section for each in log_stores.list_log_stores(self.plugins, self.top.settings)]

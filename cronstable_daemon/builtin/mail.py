@@ -34,7 +34,6 @@ from cronstable.api import (
 from cronstable.builtin.sections import reporter, secret, template, text
 lazy from cronstable.api import (
     Host,
-    JobOptions,
     Message,
     NotDelivered,
     Notifier,
@@ -96,6 +95,7 @@ class MailSettings(Struct, frozen=True):
     """The parsed ``mail`` or ``mailto`` section. ``server`` is a host, or the path of sendmail.
 
     ``is_of_owner``: sendmail runs as the job's user. ``protects_login``: a login turns STARTTLS on.
+    ``is_away``: this node is not the job's own server.
     """
 
     sender: str
@@ -111,6 +111,7 @@ class MailSettings(Struct, frozen=True):
     templates: tuple[tuple[str, str], ...]
     is_of_owner: bool = False
     protects_login: bool = False
+    is_away: bool = False
 
     @property
     def uses_sendmail(self) -> bool:
@@ -319,10 +320,8 @@ class Mail:
             return "no mail is sent for a success with an empty body"
         if not self._settings.uses_sendmail:
             return await self._send(mail)
-        owner = None
-        if self._settings.is_of_owner and isinstance(message, Report):
-            owner = message.job.options
-        return await self._pass_to_sendmail(mail, owner)
+        is_of_owner = self._settings.is_of_owner
+        return await self._pass_to_sendmail(mail, message if is_of_owner and isinstance(message, Report) else None)
 
     def compose(self, variables: Mapping[str, Json]) -> EmailMessage | None:
         """Build the mail. Return None for a success with an empty body."""
@@ -360,7 +359,7 @@ class Mail:
         plain = f"<pre>{escape(text)}</pre>\n" if text else ""
         return self._html.render("body", variables, self._host, plain)
 
-    async def _pass_to_sendmail(self, mail: EmailMessage, owner: JobOptions | None) -> str:
+    async def _pass_to_sendmail(self, mail: EmailMessage, report: Report | None) -> str:
         """A plugin's process has no standard input, so a shell feeds the mail to sendmail from its environment."""
         program = self._settings.server
         content = mail.as_bytes(policy=mail.policy.clone(linesep="\n")).decode()
@@ -368,7 +367,7 @@ class Mail:
         parts = {f"CRONSTABLE_MAIL_{start}": content[start : start + _PART_LENGTH] for start in starts}
         script = "printf %s " + " ".join(f'"${name}"' for name in parts) + ' | "$@"'
         try:
-            end = await self._run_sendmail(["/bin/sh", "-c", script, "sh", program, "-i", "-t"], parts, owner)
+            end = await self._run_sendmail(["/bin/sh", "-c", script, "sh", program, "-i", "-t"], parts, report)
         except OSError as error:
             raise NotDelivered(str(error)) from None
         if end.timed_out:
@@ -380,17 +379,22 @@ class Mail:
             raise NotDelivered(f"{program} ended with {end.exit_code}{detail}", retry=_is_temporary(end))
         return f"{program} took the mail for {', '.join(self._recipients)}"
 
-    async def _run_sendmail(self, argv: list[str], env: Mapping[str, str], owner: JobOptions | None) -> ProcessEnd:
+    async def _run_sendmail(self, argv: list[str], env: Mapping[str, str], report: Report | None) -> ProcessEnd:
         """Run sendmail as the job runs, if this node can. The daemon never vouches for another user's sender."""
         processes = self._host.processes
         sender = getaddresses([self._settings.sender])[0][1]
         # Without -f, the mail system chooses the address for bounces, as it does for cron.
         is_local = _qualify(sender).endswith("@localhost")
         with_sender = argv if is_local else [*argv, "-f", sender]
-        if owner is None or (owner.user is None and owner.inherits_environment):
+        if report is None or (report.job.options.user is None and report.job.options.inherits_environment):
             return await processes.run(with_sender, env=env, timeout=SMTP_TIMEOUT)
         if not isinstance(processes, UserProcesses):
             return await processes.run(argv, env=env, timeout=SMTP_TIMEOUT)
+        owner = report.job.options
+        has_run_here = report.record.node == report.node and report.record.started_at is not None
+        if self._settings.is_away and owner.user is not None and not has_run_here:
+            # The account here may be a stranger's, whose ~/.msmtprc would decide where the mail goes.
+            return await processes.run_as(None, argv, env=env, timeout=SMTP_TIMEOUT)
         try:
             return await processes.run_as(owner.user, with_sender, env=env, timeout=SMTP_TIMEOUT)
         except OSError as error:

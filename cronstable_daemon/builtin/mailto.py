@@ -1,6 +1,7 @@
-"""Decides which reports the ``mailto`` reporter sends. ``mail.py`` has its keys, and sends the mail."""
+"""Decides which reports the ``mailto`` reporter sends, and to whom. ``mail.py`` has its keys, and sends the mail."""
 
 from collections.abc import Mapping
+from email.utils import parseaddr
 from typing import Final
 
 from msgspec import structs
@@ -16,13 +17,35 @@ _SUBJECT: Final = (
 """A run that exits with 0 may have printed an error, so its subject must not say that it has succeeded.
 A failure's subject names the host of its run, as cron's did. A missed time has no run, and another node may tell it.
 """
+_LOCAL_DOMAINS: Final = ("", "localhost", "localhost.localdomain")
 
 
 def make(settings: object, host: Host) -> Notifier:
     """Create the notifier of ``mailto``."""
     assert isinstance(settings, mail.MailSettings)
     templates = (("subject", _SUBJECT), *settings.templates)  # The section's own subject comes last, and wins.
-    return OwnerMail(mail.make(structs.replace(settings, templates=templates), host))
+    at_home = structs.replace(settings, templates=templates)
+    return OwnerMail(mail.make(at_home, host), mail.make(_replace_local_names(at_home), host))
+
+
+def _replace_local_names(settings: mail.MailSettings) -> mail.MailSettings:
+    """Return the settings for another server than the job's own, where a user's name may be a stranger's."""
+    root = "root" if settings.uses_sendmail else "root@localhost"
+    receivers = dict.fromkeys(root if _is_local(each) else each for each in settings.receivers)
+    sender = root if _is_local(settings.sender) else settings.sender  # A bounce has the output too.
+    return structs.replace(settings, sender=sender, receivers=(*receivers,), is_away=True)
+
+
+def _is_local(address: str) -> bool:
+    return parseaddr(address)[1].partition("@")[2].lower() in _LOCAL_DOMAINS
+
+
+def _is_on_own_server(report: Report) -> bool:
+    """Return True if the sending node is the job's server. A job that is tied to none is at home on every node."""
+    options = report.job.options
+    if server := options.imported_from.get("host"):
+        return server in (report.node, report.host)  # A renamed server keeps its former name as the node's.
+    return options.runs_on(report.node)
 
 
 class OwnerMail:
@@ -30,13 +53,17 @@ class OwnerMail:
 
     longest_send = mail.SEND_TIMEOUT
 
-    def __init__(self, sender: Notifier) -> None:
-        self._sender = sender
+    def __init__(self, at_home: Notifier, away: Notifier) -> None:
+        self._at_home = at_home
+        self._away = away
 
     async def send(self, message: Message) -> str:
-        if isinstance(message, Report) and (reason := _explain_unsent(message)):
+        if not isinstance(message, Report):
+            return await self._at_home.send(message) or ""
+        if reason := _explain_unsent(message):
             return reason
-        return await self._sender.send(message) or ""
+        sender = self._at_home if _is_on_own_server(message) else self._away
+        return await sender.send(message) or ""
 
 
 def _explain_unsent(report: Report) -> str | None:

@@ -98,3 +98,40 @@ async def test_the_sites_reporters_run_as_the_daemon_without_the_jobs_variables(
     assert read_seen(program)[0] == f"root /service secret none {SENDER}"
     await shell.make(shell.parse({"command": [str(program), "hook"]}), host).send(report)
     assert read_seen(program) == ["root /service secret none hook"]
+
+
+OF_WEB1 = {"importedFrom": {"host": "web1"}}
+
+
+@pytest.mark.parametrize(
+    ("raw", "node", "host_name", "is_home"),
+    [
+        (OF_WEB1, "web1", "web1", True),
+        (OF_WEB1, "web1", "renamed", True),
+        (OF_WEB1, "alias", "web1", True),
+        (OF_WEB1, "web2", "web2", False),
+        (OF_WEB1 | {"onNodes": ["web*"]}, "web2", "web2", False),
+        ({"onNodes": ["web*"]}, "web2", "web2", True),
+        ({"onNodes": ["web1"]}, "web2", "web2", False),
+        ({}, "web2", "web2", True),
+    ],
+)
+async def test_only_the_jobs_own_server_sends_to_a_name(host, program, raw, node, host_name, is_home):
+    to = "ann, bob@localhost, ops@example.org"
+    settings = mail.parse_mailto({"to": to, "from": "ann", "smtpHost": str(program)})
+    await mailto.make(settings, host).send(
+        replace(make_failure(user=OTHER.pw_name, raw=raw), node=node, host=host_name)
+    )
+    process, *headers = read_seen(program)[:3]
+    at_home = [OTHER.pw_name, "From: ann", f"To: {to}"]
+    assert [process.split()[0], *headers] == (
+        at_home if is_home else ["root", "From: root", "To: root, ops@example.org"]
+    )
+
+
+async def test_a_job_that_has_failed_over_sends_as_its_user_there(host, program):
+    report = make_failure(user=OTHER.pw_name, raw=OF_WEB1)
+    report = replace(report, record=replace(report.record, node="web2"), node="web2", host="web2")
+    await mailto.make(mail.parse_mailto({"to": "ann", "smtpHost": str(program)}), host).send(report)
+    process, _, to = read_seen(program)[:3]
+    assert (process.split()[0], to) == (OTHER.pw_name, "To: root")

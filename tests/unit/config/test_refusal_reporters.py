@@ -40,6 +40,9 @@ def list_blocks(load_files, monkeypatch):
         (mail("root"), [], ["root"]),
         (ROOT | mail("ops"), [], ["ops"]),
         (mail("ops"), [ANN | mail("ann"), {}], ["ops"]),
+        (ROOT | mail("ops, a@example.org") | {"importedFrom": {"host": "far"}}, [], ["a@example.org, root"]),
+        (ROOT | mail("ops") | {"clusterPolicy": "EveryNode", "onNodes": ["far"]}, [], ["root"]),
+        (ROOT | mail("ops") | {"clusterPolicy": "EveryNode", "onNodes": ["*"]}, [], ["ops"]),
     ],
 )
 def test_only_the_mailto_of_root_is_told(list_blocks, defaults, jobs, told):
