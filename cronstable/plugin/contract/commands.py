@@ -17,6 +17,7 @@ class Actor:
 
     ``reason`` and ``alias`` are the sender's own words: why it acts, and a name that it gives itself.
     ``limited``: the sender reaches only some jobs, so it can neither protect a pause nor shorten a protected one.
+    ``own_pauses_only``: the sender is a user of the machine, and can change no pause of another sender.
     """
 
     label: str
@@ -24,6 +25,7 @@ class Actor:
     reason: str = field(default="", repr=False)
     alias: str = field(default="", repr=False)
     limited: bool = field(default=False, repr=False)
+    own_pauses_only: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

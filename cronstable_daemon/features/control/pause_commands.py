@@ -71,11 +71,18 @@ class PauseCommands:
             return Refused("only a caller with access to all jobs can protect a pause")
         await self._learn_of_pauses()
         change = _make_change(command, self._clock.now().wall, by)
-        if isinstance(command, PauseJobs | ResumeJobs) and command.keep_others:
+        if by.own_pauses_only:
+            # The layer also spares a pause that is shorter than the sender's, or that this node has not heard of.
+            change = structs.replace(change, id=make_change_id("", layer=_name_layer(by)))
+        elif isinstance(command, PauseJobs | ResumeJobs) and command.keep_others:
             change = structs.replace(change, id=make_change_id("", layer=self._choose_layer(change, by)))
         is_group = isinstance(command, PauseJobs | ResumeJobs)
         if (refusal := self._check_selection(change, is_group=is_group)) is not None:
             return refusal
+        if by.own_pauses_only and (other := self._find_other_pause(change)) is not None:
+            return Refused(
+                f"nothing was changed, because only root can change the pause of {other.job} {other.describe()}"
+            )
         if (why := self._explain_protection(change)) is not None:
             return Refused(f"nothing was changed, because {why}")
         done = self._predict(change, is_group=is_group)
@@ -103,7 +110,7 @@ class PauseCommands:
 
         For a limited caller, "all" means its own jobs, so its pause gets a layer of its own.
         """
-        own = f"by {by.label}" if by.limited else ALL_JOBS_LAYER
+        own = _name_layer(by) if by.limited else ALL_JOBS_LAYER
         if change.pause is not None:
             return own
         changes = self._pauses.list_shared()
@@ -129,6 +136,17 @@ class PauseCommands:
         for pattern in change.patterns:
             if not self._pauses.match(pattern):
                 return NoSuchJob(pattern)
+        return None
+
+    def _find_other_pause(self, change: PauseChange) -> Pause | None:
+        """Return a pause of another layer that one of the jobs shows.
+
+        A change beneath it would have no visible effect, and many would push that pause out of the job's stream.
+        """
+        for job in self._pauses.select(change):
+            pause = self._pauses.find(job)
+            if pause is not None and not self._is_shown_pause_replaced(job, change):
+                return pause
         return None
 
     def _explain_protection(self, change: PauseChange) -> str | None:
@@ -255,6 +273,10 @@ class PauseCommands:
 
     def _list_informed(self, change: PauseChange) -> list[str]:
         return [other.node for other in self._status_exchange.list_statuses() if change.id in other.heard]
+
+
+def _name_layer(by: Actor) -> str:
+    return f"by {by.label}"
 
 
 def _make_change(command: Pause | Resume | PauseJobs | ResumeJobs, now: float, by: Actor) -> PauseChange:
