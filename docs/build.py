@@ -334,7 +334,7 @@ def _escape(text: str) -> str:
 def _render_routes(match: re.Match[str]) -> str:
     clock = VirtualClock()
     host = FakeHost(clock)
-    web = Api(host, WebSettings(listen=()), AccessControl((), frozenset(), clock, host.log), TlsContexts())
+    web = Api(host, WebSettings(listen=()), AccessControl((), frozenset(), host), TlsContexts())
     document: Any = build_document([web.pages[0], *web.routes], "", tokens=True)
     schemas = document["components"]["schemas"]
     shared = _find_shared_parameters(document["paths"])

@@ -99,9 +99,7 @@ async def fetch(node, path):
 
 def _find_route(node, method, path):
     if not hasattr(node, "api"):
-        node.api = Api(
-            node.host, WebSettings(listen=()), AccessControl((), (), node.clock, node.host.log), TlsContexts()
-        )
+        node.api = Api(node.host, WebSettings(listen=()), AccessControl((), (), node.host), TlsContexts())
     url = urlsplit(path)
     matches = (
         (each, re.fullmatch(each.path.replace("{name}", "(?P<name>[^/]+)"), url.path)) for each in node.api.routes
@@ -121,6 +119,7 @@ async def _request(node, method, path, body, key):
         headers=CIMultiDict({"Accept": "application/json"} | ({} if key is None else {"Idempotency-Key": key})),
         if_none_match=None,
         remote="127.0.0.1",
+        protocol=None,
         transport=asyncio.Transport(),
         get_extra_info={}.get,
         path=url.path,

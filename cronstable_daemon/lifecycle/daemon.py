@@ -23,6 +23,7 @@ from cronstable_daemon.lifecycle.components.components import Components
 from cronstable_daemon.lifecycle.dependencies import Dependencies, Phase
 from cronstable_daemon.lifecycle.features import Feature, SnapshotFields
 from cronstable_daemon.lifecycle.phases import Phases, Step
+from cronstable_daemon.system_cron.owners import UserJobIndex
 
 RESTORE_TIMEOUT: Seconds = 5.0
 """How long the first decisions wait for the state store. A run that is delayed this long still counts as on time."""
@@ -55,6 +56,7 @@ class Daemon:
         self._stop_asked_at = 0.0
         self._drain_wait = anyio.CancelScope()
         self._ready = False
+        self._user_jobs = UserJobIndex()
         self._state.configure(self._loaded.config.state)
 
     async def run(self) -> int:
@@ -369,6 +371,7 @@ class Daemon:
             scopes=parts.admission_controller.queue.rules.scopes,
             waiting=waiting,
             pools=pools,
+            user_jobs=self._user_jobs.group(self._loaded.jobs, self._loaded.config.own_host),
             **asdict(added),
         )
 

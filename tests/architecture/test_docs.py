@@ -153,9 +153,7 @@ def test_every_hook_is_documented_with_its_exact_signature() -> None:
 def test_every_endpoint_is_documented_and_no_other() -> None:
     clock = VirtualClock()
     host = FakeHost(clock)
-    app = Api(
-        host, WebSettings(listen=()), AccessControl((), frozenset(), clock, host.log), TlsContexts()
-    ).create_application()
+    app = Api(host, WebSettings(listen=()), AccessControl((), frozenset(), host), TlsContexts()).create_application()
     served = set()
     for route in app.router.routes():
         if route.method in ("GET", "POST") and route.resource is not None:

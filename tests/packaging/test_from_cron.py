@@ -63,6 +63,11 @@ useradd -m -d /run/home/bob bob
 useradd -m -d /run/home/left --expiredate 1 left
 sudo() { "$@"; }
 make() { :; }
+# The checkout may be in root's home, so the user keeps the right to search folders, but not to connect or to write.
+as() {
+  setpriv --reuid $1 --regid $(id -g $1) --clear-groups {--inh-caps,--ambient-caps}=+dac_read_search \
+    $BIN/cronstable "${@:2}"
+}
 systemctl() {
   case $1 in
     enable) env -i PATH=/daemon LANG=C.UTF-8 RUNTIME_DIRECTORY=/run $BIN/cronstable -c /etc/cronstable.d & daemon=$! ;;
@@ -77,6 +82,29 @@ boot_cron() {
   kill $cron; wait $cron || true
 }
 """
+CROWD = """
+import os, pwd, socket
+
+def connect(uid, name="users"):
+    os.seteuid(uid)
+    client = socket.socket(socket.AF_UNIX)
+    client.connect(f"/run/cronstable/{name}.sock")
+    os.seteuid(0)
+    return client
+
+def ask(client):
+    try:
+        client.sendall(b"GET /jobs HTTP/1.1\\r\\nHost: localhost\\r\\n\\r\\n")
+        return client.recv(12)[9:].decode()
+    except ConnectionError:
+        return ""
+
+of_alice = [connect(pwd.getpwnam("alice").pw_uid) for _ in range(300)]
+of_strangers = [connect(uid) for uid in range(100_000, 100_300)]
+counts = list(map(ask, of_alice)).count("200"), list(map(ask, of_strangers)).count("403")
+print("answers:", *counts, ask(connect(pwd.getpwnam("bob").pw_uid)), ask(connect(0, "cronstable")))
+"""
+"""Prints how many connections of two crowds get an answer, and then the statuses for bob and for root."""
 COLLECT = """python3 -c 'import glob, json, os
 read = lambda folder: {os.path.basename(path): open(path).read() for path in glob.glob(folder + "/*")}
 print(json.dumps([read("/run/seen"), read("/run/mail")]))'
@@ -113,6 +141,20 @@ def follow(shell, heading):
     return shell.run(PAGE[heading][0].replace("/opt/cronstable/bin", os.path.dirname(sys.executable)))
 
 
+def check_users(shell):
+    """Each user reaches her own jobs with the plain commands. One who holds many connections hinders no other."""
+    host = socket.gethostname()
+    shell.run("wait_for '[ -S /run/cronstable/users.sock ]'")
+    status = shell.run("as bob status")
+    assert set(re.findall(rf"{host}\.\S+", status)) == {f"{host}.bob.{name}" for name in ("see", "echo")}
+    assert "word-bob" in shell.run(f"as bob logs {host}.bob.echo")
+    assert "there is no job" in shell.run(f"! as alice logs {host}.bob.echo")
+    assert "no job on this server came from your crontab" in shell.run("! as nobody status")
+    assert f"{host}.bob.echo" in shell.run(f"as bob why {host}.bob.echo", f"as bob runs {host}.bob.echo")
+    shell.run(f"as bob pause {host}.bob.see", f"as bob resume {host}.bob.see")
+    assert "answers: 16 16 200 200" in shell.run(f"python3 - <<'END'{CROWD}END")
+
+
 def test_jobs_see_the_same_and_the_same_people_get_mail(shell):
     assert sum(block.count("\n") for heading in ("Import", "Switch") for block in PAGE[heading]) == 7
     list_files = "cd /var/spool/cron/crontabs; stat -c '%n %U %a' *; cat * /etc/crontab /etc/cron.d/*; cd - >/dev/null"
@@ -135,6 +177,7 @@ def test_jobs_see_the_same_and_the_same_people_get_mail(shell):
     assert len(advisories) == 6
     follow(shell, "Switch")
     shell.run(f"wait_for '[ $(ls /run/seen | wc -l) -ge {len(JOBS)} -a $(ls /run/mail | wc -l) -ge {len(MAILS)} ]'")
+    check_users(shell)
     shell.run("systemctl disable", "boot_cron")
     assert collect(shell) == (under_cron, mails)
 

@@ -202,6 +202,8 @@ class HostSnapshot:
     """The jobs that do not run because other nodes have different jobs, each with the cause."""
     muted: Mapping[str, Pause] = field(default_factory=lambda: MappingProxyType({}))
     """The mute of each job that has one. It has the fields of a pause, but the job runs."""
+    user_jobs: Mapping[str, tuple[str, ...]] = field(default_factory=lambda: MappingProxyType({}))
+    """The jobs that were imported from each user's own crontab on this machine, by the user's name."""
 
 
 class Host(Protocol):

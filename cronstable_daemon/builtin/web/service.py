@@ -35,7 +35,7 @@ class WebService(Reconfigurable):
     def __init__(self, settings: WebSettings, host: Host) -> None:
         self._host = host
         self._first_settings = settings
-        self._guard = AccessControl(settings.tokens, settings.anonymous, host.clock, host.log)
+        self._guard = AccessControl(settings.tokens, settings.anonymous, host)
         self._guard.hosts.configure(settings)
         self._tls_contexts = TlsContexts()
         self._api = Api(host, settings, self._guard, self._tls_contexts)
@@ -50,7 +50,7 @@ class WebService(Reconfigurable):
             self._first_settings, cast("web.Server", runner.server), host, self._tls_contexts
         )
         try:
-            await self._listeners.refresh()
+            await self._refresh()
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(api.events.run)
                 tasks.start_soon(api.events.watch_cluster)
@@ -63,7 +63,7 @@ class WebService(Reconfigurable):
                 while True:
                     # Align with the daemon's other timers, so that an idle daemon wakes up less often.
                     await host.clock.sleep(MAINTENANCE_INTERVAL - host.clock.now().boot % MAINTENANCE_INTERVAL)
-                    await self._listeners.refresh()
+                    await self._refresh()
         finally:
             with anyio.move_on_after(CLEANUP_TIMEOUT, shield=True):
                 api.streams.end()
@@ -83,4 +83,8 @@ class WebService(Reconfigurable):
     async def _refresh_at_reloads(self) -> None:
         async for _ in self._host.events(Reloaded):
             await self._revoker.check()
-            await self._listeners.refresh()
+            await self._refresh()
+
+    async def _refresh(self) -> None:
+        await self._guard.users.refresh()
+        await self._listeners.refresh(self._guard.users.names.keys())

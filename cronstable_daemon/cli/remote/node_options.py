@@ -3,16 +3,19 @@
 import functools
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, Final, cast
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urlsplit
 
 import click
 from click.shell_completion import CompletionItem
 
 from cronstable.model.job import Json
 from cronstable_daemon.builtin.answers.jobs import JobJson
+from cronstable_daemon.builtin.answers.node import WhoamiJson
+from cronstable_daemon.builtin.answers.user_socket import USER_SOCKET
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
 from cronstable_daemon.cli.remote.client import (
     ErrorResponse,
@@ -105,6 +108,8 @@ def select_node(*, url: str | None, socket: str | None, config: str | None, toke
     token = read_token(source) if source else os.environ.get(TOKEN_VARIABLE) or None
     certificate, hint = None, ""
     if socket is None and url is None:
+        if token is None and config in (None, DEFAULT_CONFIG) and _needs_user_socket():
+            return create_socket_client(USER_SOCKET)
         url, web, certificate = _read_web_section(config or DEFAULT_CONFIG)
         if token is None:
             try:
@@ -116,6 +121,38 @@ def select_node(*, url: str | None, socket: str | None, config: str | None, toke
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     return replace(client, token_source=source or TOKEN_VARIABLE, token_hint=hint or client.token_hint)
+
+
+def _needs_user_socket() -> bool:
+    """Return True if the service has a socket for users, and its configuration gives this user nothing better."""
+    if not os.path.exists(USER_SOCKET) or os.geteuid() == 0:
+        return False
+    try:
+        address, web, _ = _read_web_section(DEFAULT_CONFIG)
+    except click.ClickException:
+        return True
+    url = urlsplit(address)
+    if url.scheme == "unix" and not os.access(url.path, os.W_OK):
+        return True
+    if not (web.get("authToken") or web.get("authTokens")):
+        return False  # A local caller may do everything.
+    with suppress(NodeError):
+        find_local_token(web)
+        return False
+    anonymous = str(web.get("anonymousScopes"))
+    if "control" in anonymous:
+        return False
+    if "view" in anonymous:
+        return _has_own_jobs()  # She could see all jobs, but could not start her own.
+    return True
+
+
+def _has_own_jobs() -> bool:
+    try:
+        create_socket_client(USER_SOCKET).get(WhoamiJson, "/whoami")
+    except NodeError:
+        return False
+    return True
 
 
 def _read_web_section(path: str) -> tuple[str, Mapping[str, Json], str | None]:

@@ -9,7 +9,7 @@ from unittest.mock import create_autospec, patch
 import anyio
 
 from cronstable_daemon.builtin.web import service
-from cronstable_daemon.builtin.web.server.connection import Connection
+from cronstable_daemon.builtin.web.server.connection import Connection, UserConnection
 from cronstable_daemon.builtin.web.server.listeners import ListenerManager
 from tests.daemons import DUE, Fleet
 from tests.gossip import Gossip
@@ -74,14 +74,19 @@ class Web:
         self.sections["web"] = {"listen": ["http://127.0.0.1:1"], "nodeHistory": False, "authTokens": tokens} | self.web
         return super().load(hostname)
 
-    async def ask(self, node, token, path, body=None, headers=(), wait=40, peer="127.0.0.1"):
-        """Send a GET, or a POST of ``body``. A stream is returned after ``wait`` seconds, and goes on."""
+    async def ask(self, node, token, path, body=None, headers=(), wait=40, peer="127.0.0.1", uid=None):
+        """Send a GET, or a POST of ``body``. A stream is returned after ``wait`` seconds, and goes on.
+
+        With ``uid``, the request comes through the users' socket.
+        """
         content = b"" if body is None else json.dumps(body).encode()
         lines = [f"{'GET' if body is None else 'POST'} {path} HTTP/1.0", f"Content-Length: {len(content)}"]
         lines += [*([f"Authorization: Bearer {token}"] if token else []), *headers]
         with node._own_context():
-            connection = Connection(self._servers[node.host], logging.root, lambda: False, lambda: None)
-            connection.connection_made(answer := Answer(connection, peer))
+            kind = Connection if uid is None else UserConnection
+            connection = kind(self._servers[node.host], logging.root, lambda: False, lambda: None)
+            with patch(f"{Connection.__module__}.read_peer_uid", return_value=uid):
+                connection.connection_made(answer := Answer(connection, peer))
             connection.data_received("\r\n".join([*lines, "", ""]).encode() + content)
         with anyio.move_on_after(wait):
             await answer._ended.wait()

@@ -123,7 +123,7 @@ async def type_as(team, node, line):
     """Run a command with the token of a team."""
     patterns = tuple(TOKENS[team]["jobs"])
     guard = SimpleNamespace(find_caller=lambda _: Caller(team, ALL_SCOPES, True, jobs=patterns))
-    node.api = Api(limit_host(node.host, JobLimit(patterns)), WebSettings(listen=()), guard, None)
+    node.api = Api(limit_host(node.host, JobLimit(patterns), is_user=False), WebSettings(listen=()), guard, None)
     return await type_in(node, line)
 
 

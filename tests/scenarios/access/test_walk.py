@@ -209,4 +209,5 @@ def test_each_field_of_a_snapshot_is_classified():
     }
     narrowed |= {"fleet", "different_jobs", "undelivered", "cluster_runs", "histories", "actions"}
     known = {*limits.PASSED, *limits.BY_JOB, *limits.JOB_SETS, *narrowed, "certificates", "peer_faults", "warnings"}
+    known.add("user_jobs")
     assert {each.name for each in dataclasses.fields(HostSnapshot)} == known, "decide in web/limits/snapshot.py"

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from fnmatch import fnmatchcase
-from typing import assert_never, cast
+from typing import Final, assert_never, cast
 
 from cronstable.api import (
     Actor,
@@ -36,10 +36,14 @@ from cronstable_daemon.builtin.web.limits.job_limit import JobLimit
 from cronstable_daemon.builtin.web.limits.services import LimitingProxy
 from cronstable_daemon.builtin.web.limits.snapshot import SnapshotLimiter
 
+MAX_USER_RUNS: Final = 100
+"""The active runs of a user's jobs beyond which she starts none by hand. Each takes descriptors from the daemon."""
 
-def limit_host(whole: Host, limit: JobLimit) -> Host:
-    """Return the host for the handlers of a token with ``jobs``. It has only the members that they use."""
-    return cast("Host", LimitedHost(whole, limit))
+
+def limit_host(whole: Host, limit: JobLimit, *, is_user: bool) -> Host:
+    """Return the host for the handlers of a user or of a limited token. It has only the members that they use."""
+    kind = UserHost if is_user else LimitedHost
+    return cast("Host", kind(whole, limit))
 
 
 class LimitedHost(LimitingProxy):
@@ -131,3 +135,13 @@ class LimitedHost(LimitingProxy):
             spared=tuple(each for each in outcome.spared if each.job in self._limit),
             outcomes=tuple(map(self._limit_outcome, outcome.outcomes)),
         )
+
+
+class UserHost(LimitedHost):
+    """Limits ``Host`` for a user of the machine, whom root trusts less than the holder of a token."""
+
+    async def do(self, command: Command, by: Actor) -> CommandOutcome:
+        may_start = isinstance(command, StartRun | RerunOccurrence | RerunJobs)
+        if may_start and sum(map(len, self.snapshot().live.values())) >= MAX_USER_RUNS:
+            return Refused(f"your jobs have {MAX_USER_RUNS} active runs; let some end, or cancel them")
+        return await super().do(command, replace(by, own_pauses_only=True))

@@ -1,5 +1,6 @@
 """The jobs that one token reaches."""
 
+import glob
 import re
 from collections.abc import Collection, Iterable, Mapping
 from fnmatch import fnmatchcase, translate
@@ -15,15 +16,22 @@ def hide_error(error: str | None) -> str | None:
 
 
 class JobLimit:
-    """A set of job names, given as names and shell patterns. It also contains a removed job whose name matches."""
+    """A set of job names, given as names and shell patterns. It also contains a removed job whose name matches.
 
-    def __init__(self, patterns: tuple[str, ...]) -> None:
-        self.patterns = patterns
-        self._match = re.compile("|".join(f"{re.escape(each)}\\Z|{translate(each)}" for each in patterns)).match
+    ``is_literal``: all items are names, even if they have a wildcard.
+    """
+
+    def __init__(self, items: tuple[str, ...], *, is_literal: bool = False) -> None:
+        self.patterns = tuple(map(glob.escape, items)) if is_literal else items
+        self._names = frozenset(items)
+        wild = [each for each in self.patterns if not set(each).isdisjoint("*?[")]
+        self._wild = re.compile("|".join(map(translate, wild))) if wild else None
         self._others: frozenset[str] = frozenset()
 
     def __contains__(self, name: str) -> bool:
-        return self._match(name) is not None
+        if name in self._names:
+            return True
+        return self._wild is not None and self._wild.match(name) is not None
 
     def learn(self, jobs: Iterable[str]) -> None:
         """Note the names of all configured jobs, so that ``select`` need not match the other jobs again."""

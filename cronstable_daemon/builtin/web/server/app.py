@@ -6,6 +6,7 @@ from typing import Final, cast
 import anyio
 from aiohttp import web
 from aiohttp.typedefs import Handler
+from msgspec import Struct
 
 from cronstable.api import Host
 from cronstable_daemon.builtin.answers.node import OpenApiJson
@@ -29,7 +30,7 @@ from cronstable_daemon.builtin.web.endpoints.rerun_steps import RerunStepEndpoin
 from cronstable_daemon.builtin.web.limits.details import hide_encoded
 from cronstable_daemon.builtin.web.limits.host import limit_host
 from cronstable_daemon.builtin.web.limits.job_limit import JobLimit
-from cronstable_daemon.builtin.web.server.auth import AccessControl, is_cross_site, is_dashboard_behind_proxy
+from cronstable_daemon.builtin.web.server.auth import AccessControl, Caller, is_cross_site, is_dashboard_behind_proxy
 from cronstable_daemon.builtin.web.server.certificates import CertificateExpiryReader
 from cronstable_daemon.builtin.web.server.connection import Connection
 from cronstable_daemon.builtin.web.server.connection_limit import compute_max_connections
@@ -45,6 +46,7 @@ from cronstable_daemon.builtin.web.server.responses import (
 )
 from cronstable_daemon.builtin.web.server.route_rights import (
     ALL_JOBS_NEEDED,
+    FOR_USERS,
     STATE_WITH_DETAILS,
     TOKEN_NEEDED,
     choose_scope,
@@ -52,6 +54,7 @@ from cronstable_daemon.builtin.web.server.route_rights import (
 from cronstable_daemon.builtin.web.server.routes import Endpoint, Route, collect_routes, get
 from cronstable_daemon.builtin.web.server.streams import StreamSender
 from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
+from cronstable_daemon.builtin.web.server.users import find_uid
 from cronstable_daemon.builtin.web.settings import WebSettings
 from cronstable_daemon.refusals.codes import Code
 
@@ -62,6 +65,14 @@ READ_TIMEOUT: Final = 10.0
 """Seconds for a request body to arrive."""
 WRITE_TIMEOUT: Final = 30.0
 """Seconds for a client to read its response before it is disconnected."""
+
+
+class _LimitedHandlers(Struct, frozen=True):
+    """The handlers of one limited ``caller``, by method and path."""
+
+    caller: Caller
+    limit: JobLimit
+    endpoints: Mapping[tuple[str, str], Endpoint]
 
 
 class Api:
@@ -93,7 +104,7 @@ class Api:
         self._enabled_paths = frozenset(route.path for route in (*self.routes, *self.pages))
         self._openapi: bytes | None = None
         self._public_paths = frozenset(route.path for route in (*self.routes, *self.pages) if route.public)
-        self._limited: dict[tuple[str, ...], tuple[JobLimit, Mapping[tuple[str, str], Endpoint]]] = {}
+        self._limited: dict[str, _LimitedHandlers] = {}  # by the caller's label
 
     def _list_routes(self, context: ApiContext, events: EventSource) -> Iterable[Route]:
         return collect_routes(
@@ -112,18 +123,22 @@ class Api:
             self,
         )
 
-    def _find_limited_handler(self, request: web.Request, path: str, jobs: tuple[str, ...]) -> Handler:
-        """Return the handler for a token with ``jobs``. It is built on a host that has only those jobs."""
-        if jobs not in self._limited:
-            limit = JobLimit(jobs)
-            context = ApiContext(limit_host(self._host, limit), self._settings, self._guard, self._context.starts)
-            routes = self._list_routes(context, LimitedEvents(self.events, limit))
-            self._limited[jobs] = limit, {(route.method, route.path): route.endpoint for route in routes}
-        limit, handlers = self._limited[jobs]
-        if (name := request.match_info.get("name")) is not None and name not in limit:
+    def _find_limited_handler(self, request: web.Request, path: str, caller: Caller) -> Handler:
+        """Return the handler for a caller with ``jobs``. It is built on a host that has only those jobs."""
+        handlers = self._limited.get(caller.label)
+        if handlers is None or (handlers.caller.jobs, handlers.caller.is_user) != (caller.jobs, caller.is_user):
+            handlers = self._limited[caller.label] = self._build_limited_handlers(caller)
+        if (name := request.match_info.get("name")) is not None and name not in handlers.limit:
             fail(404, f"there is no job {name!r}", Code.UNKNOWN_JOB, job=name)
         method = "GET" if request.method == "HEAD" else request.method
-        return handlers[method, path]
+        return handlers.endpoints[method, path]
+
+    def _build_limited_handlers(self, caller: Caller) -> _LimitedHandlers:
+        limit = JobLimit(caller.jobs, is_literal=caller.is_user)
+        host = limit_host(self._host, limit, is_user=caller.is_user)
+        context = ApiContext(host, self._settings, self._guard, self._context.starts)
+        routes = self._list_routes(context, LimitedEvents(self.events, limit))
+        return _LimitedHandlers(caller, limit, {(route.method, route.path): route.endpoint for route in routes})
 
     async def _respond_without_details(self, request: web.Request) -> web.Response:
         """Call the usual handler, and remove the details from its JSON."""
@@ -175,9 +190,10 @@ class Api:
             if self._guard.hosts.find_foreign_name(request) and request.path not in self._public_paths:
                 await self._guard.hosts.look_up_names(self._host)
             handler = self._admit(request) or handler
-            if request.can_read_body:
-                await _read_body(request)
-            response = await handler(request)
+            with self._guard.users.count_request(request):
+                if request.can_read_body:
+                    await _read_body(request)
+                response = await handler(request)
         except Exception as error:  # noqa: BLE001 - every exception becomes an error response
             response = self._respond_to_error(request, error)
         if not response.prepared:
@@ -250,9 +266,11 @@ class Api:
                 403,
                 "requests from pages of other sites are refused; add this one to web.allowedOrigins",
             )
-        if request.path in self._public_paths:
+        if request.path in self._public_paths and find_uid(request) is None:
             return None
         caller = self._guard.find_caller(request)
+        if caller.is_user and path not in FOR_USERS:
+            fail(403, "this needs sudo; without it, you can only see, run, cancel, pause and resume your own jobs")
         self._guard.authorize(caller, choose_scope(request, path), token_needed=path in TOKEN_NEEDED)
         if path and path not in self._enabled_paths:
             raise web.HTTPNotFound
@@ -265,7 +283,7 @@ class Api:
             return None
         if path in ALL_JOBS_NEEDED:
             fail(403, f"token {caller.label!r} is limited to some jobs, and this needs a token for all")
-        return self._find_limited_handler(request, path, caller.jobs)
+        return self._find_limited_handler(request, path, caller)
 
 
 async def _read_body(request: web.Request) -> None:

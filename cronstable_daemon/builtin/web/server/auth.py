@@ -2,17 +2,17 @@
 
 import hashlib
 import hmac
-import logging
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from aiohttp import web
 
-from cronstable.api import Clock
+from cronstable.api import Host
 from cronstable_daemon.builtin.answers.common import RefusalJson
 from cronstable_daemon.builtin.web.server.locality import HostChecker, is_local
 from cronstable_daemon.builtin.web.server.responses import ApiError, fail
 from cronstable_daemon.builtin.web.server.throttled_warning import ThrottledWarning
+from cronstable_daemon.builtin.web.server.users import UserDirectory, find_uid
 from cronstable_daemon.builtin.web.settings import ALL_SCOPES, ANONYMOUS, CONTROL, STATE, VIEW, Token, normalize_origin
 from cronstable_daemon.refusals.codes import Code, Refusal
 
@@ -34,7 +34,8 @@ class Caller:
     """The sender of a request. If it is ``authenticated``, the fields are those of its ``Token``.
 
     ``user`` is the person whom a proxy has named in the token's ``user_header``. ``refusal`` is the answer to a request
-    beyond ``scopes``, if the caller's address or ``Host`` header has narrowed them.
+    beyond ``scopes``, if the caller's address or ``Host`` header has narrowed them. ``is_user``: the caller is a user
+    of the machine, on the users' socket.
     """
 
     label: str
@@ -45,6 +46,7 @@ class Caller:
     user_header: str | None = None
     user: str = ""
     refusal: Refusal | None = None
+    is_user: bool = False
 
     @property
     def may_view(self) -> bool:
@@ -70,8 +72,9 @@ class Caller:
 class AccessControl:
     """Authenticates and authorizes requests with the configured tokens."""
 
-    def __init__(self, tokens: Iterable[Token], anonymous: frozenset[str], clock: Clock, log: logging.Logger) -> None:
-        self._warning = ThrottledWarning(clock, log)
+    def __init__(self, tokens: Iterable[Token], anonymous: frozenset[str], host: Host) -> None:
+        self._warning = ThrottledWarning(host.clock, host.log)
+        self.users = UserDirectory(host)
         self.hosts = HostChecker()
         self.configure(tokens, anonymous)
 
@@ -117,6 +120,9 @@ class AccessControl:
 
     def find_caller(self, request: web.Request) -> Caller:
         """Return the sender of a request, or fail with 401 or 403."""
+        if (uid := find_uid(request)) is not None:
+            name, jobs = self.users.find(uid)
+            return Caller(f"user {name}", ALL_SCOPES, authenticated=True, jobs=jobs, is_user=True)
         caller = self.identify(find_token(request), request.remote or "a unix socket")
         if caller is None:
             fail(401, "a valid token is needed", Code.TOKEN_NEEDED)

@@ -10,6 +10,7 @@ from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from cronstable_daemon.builtin.web.server.auth import Caller
+from cronstable_daemon.builtin.web.server.users import OfUser, read_peer_uid
 
 HEAD_TIMEOUT: Final = 10.0
 """Seconds for a request head to arrive, counted from the connect or, for a later request, from its first byte."""
@@ -96,6 +97,15 @@ class Connection(web.RequestHandler):
         if self.transport is not None:
             self._service_log.debug("web: closing a connection that sent no request within %g s", HEAD_TIMEOUT)
             self.transport.abort()
+
+
+class UserConnection(Connection, OfUser):
+    """A connection of the users' socket."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Ask the kernel who has connected."""
+        self.uid = read_peer_uid(transport.get_extra_info("socket"))
+        super().connection_made(transport)
 
 
 class _Deadline:

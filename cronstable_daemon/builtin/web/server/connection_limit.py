@@ -8,11 +8,13 @@ import logging
 import socket
 import sys
 import weakref
+from collections.abc import Container
 from typing import Any, Final
 lazy import resource  # not available on Windows
 
 from cronstable.api import Clock
 from cronstable_daemon.builtin.web.server.throttled_warning import ThrottledWarning
+from cronstable_daemon.builtin.web.server.users import MAX_PER_USER, read_peer_uid
 
 MAX_CONNECTIONS: Final = 1024
 REFUSALS_PER_TURN: Final = 128
@@ -29,10 +31,10 @@ def compute_max_connections() -> int:
 
 
 class ConnectionLimit:
-    """Counts the open connections of all listeners, including those in a TLS handshake."""
+    """Counts the open connections of some listeners, including those in a TLS handshake."""
 
-    def __init__(self, clock: Clock, log: logging.Logger) -> None:
-        self._limit = compute_max_connections()
+    def __init__(self, limit: int, clock: Clock, log: logging.Logger) -> None:
+        self._limit = limit
         self._warning = ThrottledWarning(clock, log)
         # Weak references, because asyncio may drop a socket without closing it when its handshake fails.
         self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
@@ -49,6 +51,30 @@ class ConnectionLimit:
         accepted.close()
         self._warning.log(f"web: refused a connection, the limit of {self._limit} is reached")
         return None
+
+
+class UserConnectionLimit(ConnectionLimit):
+    """Also limits the connections of each user in ``known``.
+
+    All other users count as one. They only get a refusal, and one person can have thousands of subordinate IDs.
+    """
+
+    def __init__(self, limit: int, clock: Clock, log: logging.Logger) -> None:
+        super().__init__(limit, clock, log)
+        self.known: Container[int] = ()
+        self._users: weakref.WeakKeyDictionary[socket.socket, int | None] = weakref.WeakKeyDictionary()
+
+    def admit(self, accepted: socket.socket) -> socket.socket | None:
+        """Act like ``ConnectionLimit.admit``."""
+        uid = read_peer_uid(accepted)
+        user = uid if uid in self.known else None
+        if sum(self._users[each] == user for each in self._sockets) >= MAX_PER_USER:
+            accepted.close()
+            self._warning.log(f"web: refused a connection of uid {uid}, the limit of {MAX_PER_USER} is reached")
+            return None
+        if (counted := super().admit(accepted)) is not None:
+            self._users[counted] = user
+        return counted
 
 
 class _CountedSocket(socket.socket):

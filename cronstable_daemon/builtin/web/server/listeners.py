@@ -7,7 +7,9 @@ import os
 import socket
 import ssl
 import stat
+from collections.abc import Collection, Iterable
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import Final, cast
 
@@ -16,9 +18,15 @@ from aiohttp import web
 from msgspec import Struct
 
 from cronstable.api import Host, load_key_pair
+from cronstable_daemon.builtin.answers.user_socket import USER_SOCKET
 from cronstable_daemon.builtin.web.server.acceptor import Acceptor
-from cronstable_daemon.builtin.web.server.connection import Connection
-from cronstable_daemon.builtin.web.server.connection_limit import ConnectionLimit, LimitedSocket
+from cronstable_daemon.builtin.web.server.connection import Connection, UserConnection
+from cronstable_daemon.builtin.web.server.connection_limit import (
+    ConnectionLimit,
+    LimitedSocket,
+    UserConnectionLimit,
+    compute_max_connections,
+)
 from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
 from cronstable_daemon.builtin.web.settings import Tcp, Tls, Unix, WebSettings
 
@@ -37,6 +45,10 @@ class LoadedTls(Struct, frozen=True):
     digest: bytes
 
 
+class _UserSocket(Unix, frozen=True):
+    """The socket on which the kernel names the caller. Everyone may connect."""
+
+
 class _Listener(Struct, frozen=True):
     acceptors: list[Acceptor]
     inode: int | None = None
@@ -50,7 +62,10 @@ class ListenerManager:
         self._server = server
         self._threads = host.threads
         self._log = host.log
-        self._limit = ConnectionLimit(host.clock, host.log)
+        connections = compute_max_connections()
+        self._limit = ConnectionLimit(connections, host.clock, host.log)
+        # The users have a limit of their own, so that they cannot take the connections of the other listeners.
+        self._user_limit = UserConnectionLimit(connections // 4, host.clock, host.log)
         self._tls_contexts = tls_contexts
         self._stopped = False
         self._open: dict[Tcp | Unix, _Listener] = {}
@@ -72,17 +87,22 @@ class ListenerManager:
         self._settings = settings
         return True
 
-    async def refresh(self) -> None:
-        """Load a renewed certificate, and open the missing listeners."""
+    async def refresh(self, users: Collection[int]) -> None:
+        """Load a renewed certificate, and open the missing listeners. ``users``: the IDs of those who have jobs."""
         async with self._lock:
+            self._user_limit.known = users
             is_renewed = await self._rotate_tls()
-            await self._open_missing()
+            await self._open_missing(self._settings.listen)
+            if not self._open:
+                self._log.error("web: no address could be opened, the API is unreachable; trying again in 60 s")
+            if any(uid != 0 for uid in users):  # Root has the other listeners.
+                await self._open_missing([_UserSocket(USER_SOCKET)])
             if is_renewed:
                 await self._close_outdated()
 
-    async def _open_missing(self) -> None:
+    async def _open_missing(self, listeners: Iterable[Tcp | Unix]) -> None:
         """Open every listener that is not open yet. A repeated failure is logged only once."""
-        for listen in self._settings.listen:
+        for listen in listeners:
             if listen in self._open:
                 continue
             try:
@@ -98,8 +118,6 @@ class ListenerManager:
             else:
                 self._logged_errors.pop(listen, None)
                 self._log.info("web: listening on %s", listen)
-        if not self._open:
-            self._log.error("web: no address could be opened, the API is unreachable; trying again in 60 s")
 
     async def _rotate_tls(self) -> bool:
         """If the certificate files have changed and are valid, serve the https sockets with them and return True."""
@@ -154,7 +172,7 @@ class ListenerManager:
             connections = cast("list[Connection]", self._server.connections)
             answered = [each for each in connections if each.has_answered and each.transport is not None]
             # Only the limit also counts the connections that are in their TLS handshake.
-            if len(answered) >= self._limit.count:
+            if len(answered) >= self._limit.count + self._user_limit.count:
                 return
             self._progress.clear()
             await self._progress.wait()
@@ -187,21 +205,24 @@ class ListenerManager:
         return _Listener(acceptors)
 
     async def _open_unix(self, listen: Unix) -> _Listener:
-        mode = self._settings.socket_mode
+        is_for_users = isinstance(listen, _UserSocket)
+        mode = 0o666 if is_for_users else self._settings.socket_mode
         sock, inode = await self._threads.run(lambda: bind_unix(listen.path, mode), timeout=IO_TIMEOUT, lane="web")
-        return _Listener([await self._serve(sock)], inode)
+        return _Listener([await self._serve(sock, is_for_users=is_for_users)], inode)
 
-    async def _serve(self, bound: socket.socket, context: ssl.SSLContext | None = None) -> Acceptor:
-        acceptor = Acceptor(LimitedSocket(self._limit, bound), context, self._create_connection)
+    async def _serve(
+        self, bound: socket.socket, context: ssl.SSLContext | None = None, *, is_for_users: bool = False
+    ) -> Acceptor:
+        limit = self._user_limit if is_for_users else self._limit
+        kind = UserConnection if is_for_users else Connection
+        connect = partial(kind, self._server, self._log, lambda: self._stopped, self._progress.set)
+        acceptor = Acceptor(LimitedSocket(limit, bound), context, connect)
         try:
             await acceptor.start()
         except OSError:
             acceptor.close()
             raise
         return acceptor
-
-    def _create_connection(self) -> asyncio.Protocol:
-        return Connection(self._server, self._log, lambda: self._stopped, self._progress.set)
 
     async def _load_tls(self, tls: Tls) -> LoadedTls:
         self._tls = await self._threads.run(lambda: load_tls(tls), timeout=IO_TIMEOUT, lane="web")

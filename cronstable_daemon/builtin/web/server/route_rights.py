@@ -35,6 +35,15 @@ ALL_JOBS_NEEDED: Final = frozenset(
     {"/metrics", "/state/documents", "/state/records", "/drain", "/drain/status", "/undrain", "/shutdown"}
 )
 """Paths that a token with ``jobs`` may not use."""
+FOR_USERS: Final = frozenset(
+    {
+        *("/whoami", "/summary", "/cluster", "/jobs", "/runs", "/audit", "/audit/to-repair", "/audit/repair-plan"),
+        *("/schedule/preview", "/schedule/why", "/pause", "/resume", "/rerun", "/rerun/step"),
+        *(f"/jobs/{{name}}{end}" for end in ("", "/runs", "/decisions", "/logs", "/logs/page", "/logs/search")),
+        *(f"/jobs/{{name}}/{end}" for end in ("logs/text", "output", "start", "cancel", "rerun", "pause", "resume")),
+    }
+)
+"""The only paths of the users' socket. A definition has root's settings, and a mute or a dismissal hides from root."""
 
 
 def choose_scope(request: web.Request, path: str) -> str | None:

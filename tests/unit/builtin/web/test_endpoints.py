@@ -641,8 +641,8 @@ async def test_unknown_paths_and_wrong_methods_are_json_errors(serve: Any) -> No
 async def test_a_bug_is_a_json_500_without_its_detail_and_is_logged(
     serve: Any, host: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    host.broken = True
     async with serve() as call:
+        host.broken = True
         reply = await call("GET", "/jobs")
     assert reply.status == 500
     assert "secret detail" not in reply.body.decode()

@@ -145,7 +145,7 @@ def test_a_wildcard_allows_any_origin() -> None:
 
 async def test_wrong_tokens_are_logged_rarely_and_never_quoted(host: Any, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
-    guard = AccessControl([Token("t", ALL_SCOPES, b"right")], frozenset(), host.clock, host.log)
+    guard = AccessControl([Token("t", ALL_SCOPES, b"right")], frozenset(), host)
     for number in range(10_000):
         assert guard.identify(f"guess-{number}", "10.0.0.9") is None
     host.clock.advance(61)

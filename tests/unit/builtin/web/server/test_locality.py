@@ -46,7 +46,7 @@ TOKEN = {"authToken": {"value": "sesame"}}
 )
 async def test_the_scopes_of_a_caller(host: Any, section: Any, connection: Any, headers: Any, scopes: set[str]) -> None:
     settings = parse({"listen": ["http://*:8080"], **section})
-    guard = AccessControl(settings.tokens, settings.anonymous, host.clock, host.log)
+    guard = AccessControl(settings.tokens, settings.anonymous, host)
     guard.hosts.configure(settings)
     request = make_mocked_request("GET", "/jobs", headers, transport=Mock(get_extra_info=connection.get))
     assert guard.find_caller(request).scopes == scopes
