@@ -212,7 +212,7 @@ class PeriodEndpoints:
         with anyio.fail_after(READ_TIMEOUT):
             for since in list_reaches(snapshot, names, wanted, limit):
                 document = RunListDocument(snapshot, wanted, limit, since)
-                await read(names, since, add=document.add)
+                await read(names, int(since), add=document.add, having=document.choose_row_test(names))
                 earlier = document.take_deferred()
                 await read([*earlier], min(earlier.values(), default=0), add=document.add)
                 if document.is_full:

@@ -133,6 +133,10 @@ class StoreFeed:
         """Return True if no node has said yet what became of the job's latest occurrence."""
         return job in self._expected and not self._is_reported(job, self._expected[job])
 
+    def may_lack_rows(self, job: str) -> bool:
+        """Return True if the store may have a row of the job that no update has brought."""
+        return job in self._outdated or self.awaits_report(job)
+
     def write_last(self) -> None:
         """Queue the last update of a node that stops."""
         self._has_stopped = True
