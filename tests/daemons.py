@@ -131,6 +131,14 @@ class Process:
         await self._ended.wait()
         return self.exit_code if self.killed_by is None else -self.killed_by
 
+    async def wait_for_output(self, streams):
+        await anyio.lowlevel.checkpoint()
+        return [stream for stream in streams if getattr(self, stream)]
+
+    @property
+    def is_over(self):
+        return self.ended_at is not None
+
     async def read(self, stream):
         data = getattr(self, stream) if stream in self._unread else b""
         self._unread.discard(stream)

@@ -122,6 +122,12 @@ class _Channel:
 
 def has_writer(pipe: int) -> bool:
     """Return True if some process has the writing end of a pipe."""
+    return not poll_pipe(pipe) & select.POLLHUP
+
+
+def poll_pipe(pipe: int) -> int:
+    """Return the flags of a pipe's reading end: ``POLLIN`` if it has output, and ``POLLHUP`` if it has no writer."""
     poll = select.poll()
     poll.register(pipe, select.POLLIN)
-    return not any(events & select.POLLHUP for _, events in poll.poll(0))
+    found = poll.poll(0)
+    return found[0][1] if found else 0

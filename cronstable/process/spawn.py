@@ -8,11 +8,12 @@ import asyncio
 import contextlib
 import errno
 import os
+import select
 import signal
 import socket
 import sys
 import threading
-from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Literal, Protocol
@@ -21,7 +22,7 @@ import anyio
 from msgspec import Struct
 
 from cronstable.process import setpriv
-from cronstable.process.drain import PipeDrain, has_writer
+from cronstable.process.drain import PipeDrain, has_writer, poll_pipe
 from cronstable.process.exec_paths import ExecPaths
 from cronstable.process.os_text import to_os_text
 from cronstable.process.plan_file import HELPER, PlanFile
@@ -86,6 +87,16 @@ class Process(Protocol):
 
     async def wait(self) -> int | None:
         """Wait for the exit code. Return -N after signal N, and None if other code reaped the process."""
+
+    async def wait_for_output(self, streams: Sequence[Stream]) -> Sequence[Stream]:
+        """Wait for the first output or the exit. Call this once, before ``read``. It reads nothing itself.
+
+        Return those of the captured ``streams`` that may have output, in the order in which it has arrived.
+        """
+
+    @property
+    def is_over(self) -> bool:
+        """True if the process has exited and no other has its pipes, so that no ``read`` waits any more."""
 
     async def read(self, stream: Stream) -> bytes:
         """Read the next bytes of a captured stream, or empty bytes at its end. Use one reader per stream."""
@@ -304,6 +315,7 @@ class PosixProcess:
         self._start = start
         self._unreaped = unreaped
         self._exited = asyncio.Event()
+        self._has_written_or_exited = asyncio.Event()
         self._code: int | None = None
         self._reaped = False
         self._released = False
@@ -355,6 +367,7 @@ class PosixProcess:
         self._code = code
         self._reaped = reaped
         self._exited.set()
+        self._has_written_or_exited.set()
         if self._released:
             self._reap()
 
@@ -402,6 +415,26 @@ class PosixProcess:
 
     def describe_wait(self) -> str | None:
         return None if self._start is None else self._start.describe_wait()
+
+    async def wait_for_output(self, streams: Sequence[Stream]) -> Sequence[Stream]:
+        # As in `_watch`, the other starts of a burst come first. By then, a short command's pipes need no watching.
+        await asyncio.sleep(0)
+        written: list[Stream] = []
+
+        def note_output(stream: Stream) -> None:
+            written.append(stream)
+            self._has_written_or_exited.set()
+
+        for stream in streams:
+            self._pipes[stream].watch_first_output(partial(note_output, stream))
+        await self._has_written_or_exited.wait()
+        silent = [stream for stream in streams if stream not in written and self._pipes[stream].fd is not None]
+        return [*written, *silent]
+
+    @property
+    def is_over(self) -> bool:
+        open_pipes = (pipe.fd for pipe in self._pipes.values() if pipe.fd is not None)
+        return self._exited.is_set() and not any(map(has_writer, open_pipes))
 
     async def read(self, stream: Stream) -> bytes:
         return await self._pipes[stream].read()
@@ -501,9 +534,24 @@ class _Pipe:
         self._waiter: asyncio.Future[None] | None = None
         self._armed = False
         self._bytes_left: int | None = None
+        self._on_first_output: Callable[[], None] | None = None
+
+    def watch_first_output(self, callback: Callable[[], None]) -> None:
+        """Call ``callback`` once there is output, unless a reader comes first. Close a pipe that ends without any."""
+        if (fd := self.fd) is None:
+            return
+        events = poll_pipe(fd)
+        if events & select.POLLIN:
+            callback()
+        elif events & select.POLLHUP:
+            self.close()
+        else:
+            self._on_first_output = callback
+            self._arm(fd)
 
     async def read(self) -> bytes:
         """Wait for the next bytes, or return empty bytes at the end. A pipe that ``end`` has cut off stays open."""
+        self._on_first_output = None
         while self.fd is not None and (self._bytes_left is None or self._bytes_left > 0):
             try:
                 data = os.read(self.fd, READ_BYTES)
@@ -524,17 +572,23 @@ class _Pipe:
 
     async def _wait_readable(self, fd: int) -> None:
         self._waiter = self._loop.create_future()
-        if not self._armed:
-            self._loop.add_reader(fd, self._on_readable)
-            self._armed = True
+        self._arm(fd)
         try:
             await self._waiter
         finally:
             self._waiter = None
 
+    def _arm(self, fd: int) -> None:
+        if not self._armed:
+            self._loop.add_reader(fd, self._on_readable)
+            self._armed = True
+
     def _on_readable(self) -> None:
         if self._waiter is not None:
             self._wake()
+        elif (callback := self._on_first_output) is not None:
+            self._on_first_output = None
+            self.watch_first_output(callback)
         elif self.fd is not None and self._armed:
             # No reader is waiting. Stop watching until there is one, or the loop would spin.
             self._loop.remove_reader(self.fd)
@@ -557,6 +611,7 @@ class _Pipe:
 
     def detach(self) -> int | None:
         """Return the descriptor, unless it is closed. The caller now owns it, and a waiting reader sees the end."""
+        self._on_first_output = None  # It refers to the process, which would need the garbage collector.
         fd, self.fd = self.fd, None
         if fd is not None and self._armed:
             self._loop.remove_reader(fd)

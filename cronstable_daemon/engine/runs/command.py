@@ -306,7 +306,7 @@ class CommandRunner(GroupRunner):
             if self._is_starting and not await self._settle_start(process):
                 return RunEnd(-signal.SIGKILL)
             if self._piped:
-                code = await self._wait_and_copy(process, self._piped, write)
+                code = await self._wait_and_copy(process, write)
                 self._keep_relaying(process)
             else:
                 code = await self._wait(process)
@@ -350,14 +350,27 @@ class CommandRunner(GroupRunner):
                     extra=about_run(self._request.key),
                 )
 
-    async def _wait_and_copy(self, process: Process, streams: list[Stream], write: WriteOutput) -> int | None:
-        async with anyio.create_task_group() as readers:
-            for stream in streams:
-                readers.start_soon(_copy, process, stream, write)
+    async def _wait_and_copy(self, process: Process, write: WriteOutput) -> int | None:
+        """Return the exit code. Readers get tasks only if they may have to wait, because tasks slow down a burst."""
+        streams: Sequence[Stream] = self._piped
+        with self._until_cancelled():
+            streams = await process.wait_for_output(streams)
+        if not streams:
+            return await self._wait(process)
+        # After the exit, neither a background child that holds a pipe nor a congested log may keep the run open.
+        if process.is_over:
             code = await self._wait(process)
-            # A background child that holds a pipe must not keep the run open, and neither must a congested log.
-            readers.cancel_scope.deadline = anyio.current_time() + OUTPUT_GRACE
-        if readers.cancel_scope.cancel_called:
+            with anyio.move_on_after(OUTPUT_GRACE) as copying:
+                for stream in streams:
+                    await _copy(process, stream, write)
+        else:
+            async with anyio.create_task_group() as readers:
+                for stream in streams:
+                    readers.start_soon(_copy, process, stream, write)
+                code = await self._wait(process)
+                copying = readers.cancel_scope
+                copying.deadline = anyio.current_time() + OUTPUT_GRACE
+        if copying.cancel_called:
             process.end_output()
             for stream in streams:
                 while data := await process.read(stream):

@@ -2,7 +2,7 @@
 
 import logging
 import signal
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from zoneinfo import ZoneInfo
 
 import anyio
@@ -94,6 +94,15 @@ class FakeProcess:
             await self._ended.wait()
         self._ended.set()
         return self.code
+
+    async def wait_for_output(self, streams: Sequence[Stream]) -> Sequence[Stream]:
+        if not any(self.chunks.values()) or not self.lifetime:
+            await self.wait()
+        return [stream for stream in streams if self.chunks[stream] or self.holds_pipe]
+
+    @property
+    def is_over(self) -> bool:
+        return self._ended.is_set() and not self.holds_pipe
 
     async def read(self, stream: Stream) -> bytes:
         if self.chunks[stream]:
@@ -435,15 +444,17 @@ def test_a_congested_log_stops_the_reading_and_not_the_daemon() -> None:
     assert record.stdout == "one\ntwo\nthree\n"
 
 
-def test_a_congested_log_does_not_block_a_finished_run() -> None:
+@pytest.mark.parametrize("lifetime", [0.0, 10.0])
+def test_a_congested_log_does_not_block_a_finished_run(lifetime: float) -> None:
     async def play() -> tuple[RunRecord, float]:
         stage = RunHarness(capture_stdout=True)
-        stage.process.chunks["stdout"] = [b"one\n", b"two\n"]
+        stage.process.lifetime = lifetime
+        stage.process.chunks = {"stdout": [b"one\n", b"two\n"], "stderr": [b"three\n"]}
         stage.sink.flow = anyio.Event()
         return await stage.run(), stage.clock.now().boot - stage.process.began
 
     record, passed = run_scenario(play)
-    assert (passed, record.stdout) == (11.0, "one\ntwo\n")
+    assert (passed, record.stdout, record.stderr) == (lifetime + 1, "one\ntwo\n", "three\n")
 
 
 def test_a_priority_that_is_not_allowed_is_a_warning(caplog: pytest.LogCaptureFixture) -> None:
