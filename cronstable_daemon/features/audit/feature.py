@@ -150,7 +150,6 @@ class AuditFeature(Feature):
             active=core.active_runs,
             replica=view.replica,
             feed=view.store_feed,
-            runs=view.shared_runs,
         )
         view.replica.observers.append(self._known_rows)
         own_history = OwnHistory(

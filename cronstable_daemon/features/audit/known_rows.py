@@ -8,7 +8,6 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.runs import RunRecord
-from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable_daemon.engine.journal.active import ActiveRuns
 from cronstable_daemon.engine.journal.observer import RunObserver
 from cronstable_daemon.engine.state.client import StateClient
@@ -41,7 +40,6 @@ class KnownRows(RunObserver, ReplicaObserver):
     _active: ActiveRuns
     _replica: Replica
     _feed: StoreFeed
-    _runs: ClusterRuns
 
     def __attrs_post_init__(self) -> None:
         self._stale: set[str] = set()  # the jobs whose rows must be loaded again before they are trusted
@@ -79,11 +77,10 @@ class KnownRows(RunObserver, ReplicaObserver):
         """Return True if the store answers, and the updates of the other nodes have come through it."""
         if self._state.configured and not self._state.is_open:
             return False
-        coverage = self._runs.get_coverage()
-        if coverage.source == "local":
-            return True
-        if coverage.source != "store" or coverage.note is not None:
-            return False  # A peer does not say whether it has loaded its own store.
+        if not self._state.shared:
+            return self._loaded.config.cluster is None  # A peer does not say whether it has loaded its own store.
+        if not self._feed.readable:
+            return False
         updates = filter(None, map(self._replica.get_update, self._replica.members))
         return not any(update.more or self._replica.is_overdue(update.sender.name) for update in updates)
 
@@ -114,4 +111,4 @@ class KnownRows(RunObserver, ReplicaObserver):
         for run in tuple(self._active.list_runs(job)):
             self._active.ends.flush(run.key.job)
         runs_elsewhere = any(node != self._replica.node for node, _ in self._replica.table.list_running(job))
-        return runs_elsewhere or self._feed.awaits_report(job)
+        return runs_elsewhere or self._feed.may_lack_rows(job)

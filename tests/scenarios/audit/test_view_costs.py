@@ -7,17 +7,16 @@ from unittest.mock import patch
 import anyio
 import pytest
 
-from cronstable.api import Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
-from cronstable_daemon.builtin.web.endpoints import periods
-from cronstable_daemon.engine.state.rules.records import encode_run
+from cronstable.api import Outcome, Pause, RerunOccurrence, StartRun
+from cronstable_daemon.builtin.web.documents import run_list
 from cronstable_daemon.features.audit.histories import ClusterHistories
 from tests.audits import ask
 from tests.daemons import DUE, Fleet, virtual
 from tests.scenarios.audit.cluster import SETUPS, deploy, job, running
+from tests.scenarios.audit.pages import check_pages, store
 from tests.scenarios.audit.row_counts import count_rows
 
 HOUR = 3600
-MAX_PAGES = 15
 
 
 @pytest.fixture(autouse=True)
@@ -26,10 +25,11 @@ def _skip_the_schema(monkeypatch):
     monkeypatch.setattr("tests.audits.check_document", lambda *_: None)
 
 
-def store(fleet, name, at, *, ended=None, outcome=Outcome.SUCCESS, reason=None, run_id=None, node="a"):
-    ended, run_id = ended or at + 1.5, "" if reason else run_id or f"{name}{at}"
-    row = RunRecord(RunKey(run_id, name, at), outcome, 0, None if reason else at, ended, 1.0, skip_reason=reason)
-    fleet.add_record(f"runs/{name}", encode_run(row, node))
+@pytest.fixture(params=["all jobs", "selected jobs"])
+def _selection(request, monkeypatch):
+    """Also treat the few jobs of a test like those of a large site, where a page leaves some out."""
+    if request.param == "selected jobs":
+        monkeypatch.setattr(run_list, "FEW_JOBS", 0)
 
 
 @asynccontextmanager
@@ -64,18 +64,6 @@ async def test_the_rows_that_each_view_reads(jobs, rows):
         assert (answer["to_repair"], count) == (1, rows + 1)
 
 
-async def check_pages(node, limit, **query):
-    """Compare the pages with the list from the whole histories. Those are read last, as the node learns from them."""
-    pages = [await ask(node, "/runs", {**query, "limit": limit})]
-    while (before := pages[-1]["next"]) and len(pages) < MAX_PAGES:
-        pages.append(await ask(node, "/runs", {**query, "limit": limit, "before": before}))
-    with patch.object(periods, "list_reaches", lambda *_: [0]):
-        whole = await ask(node, "/runs", {**query, "limit": limit * len(pages)})
-    assert [row for page in pages for row in page["runs"]] == whole["runs"]
-    assert (pages[-1]["next"], pages[-1]["problems"]) == (whole["next"], whole["problems"])
-    return whole["runs"]
-
-
 @pytest.mark.parametrize(
     ("early", "late"),
     [
@@ -85,6 +73,7 @@ async def check_pages(node, limit, **query):
     ],
     ids=["outranked skip", "repeated skip", "presumed result"],
 )
+@pytest.mark.usefixtures("_selection")
 @virtual
 async def test_a_row_that_a_much_older_one_replaces_is_not_listed(early, late):
     async with Fleet(job("a"), at=DUE - 30, state="shared").running() as fleet:
@@ -166,12 +155,15 @@ async def test_each_page_is_that_of_the_whole_histories(fault, seed):
             store_late(fleet, rng)
         if rng.random() < 0.5:
             node = await deploy(fleet, fleet.jobs, "restart")
+        with patch.object(run_list, "FEW_JOBS", 0):
+            await check_pages(node, limit=7)
         await check_pages(node, limit=rng.randint(5, 10), job="*o*")
         query = rng.choice(({}, {"outcome": "failure,missed"}, {"from": DUE + 100, "to": DUE + 400}))
         await check_pages(node, limit=rng.randint(5, 20), **query)
 
 
 @pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.usefixtures("_selection")
 @virtual
 async def test_rows_from_before_a_clock_was_set_back_are_listed_however_many_have_followed(restarts):
     async with running("alone", job("a", "*/10 * * * * * *")) as (fleet, node):
@@ -183,6 +175,7 @@ async def test_rows_from_before_a_clock_was_set_back_are_listed_however_many_hav
         assert len(await check_pages(node, limit=5)) == len(fleet.read_stream("runs/a")) > 60
 
 
+@pytest.mark.usefixtures("_selection")
 @virtual
 async def test_rows_that_lie_behind_many_late_ones_are_listed():
     async with Fleet(*(job(name, "* * * * * * *") for name in "ab"), state="shared").running() as fleet:

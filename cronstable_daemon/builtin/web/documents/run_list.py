@@ -28,7 +28,7 @@ _STORED_AS: Final = {
 }
 OUTCOMES: Final = (*_STORED_AS, "running")
 MAX_ESTIMATED_ROWS: Final = 10_000
-"""An estimate runs on the event loop, and takes one step for each row of the page."""
+"""An estimate runs on the event loop, and takes a few steps for each row of the page."""
 WIDENING: Final = 4
 """If the estimate does not fill the page, the second read reaches back so many times as far."""
 FEW_JOBS: Final = 25
@@ -90,7 +90,7 @@ class RunFilter(Struct, frozen=True):
         return self.accepts(outcome, row.node, row.key.run_id, began, ended)
 
 
-def list_reaches(snapshot: HostSnapshot, names: Iterable[str], wanted: RunFilter, limit: int) -> list[int]:
+def list_reaches(snapshot: HostSnapshot, names: Iterable[str], wanted: RunFilter, limit: int) -> list[float]:
     """Return how far back to read for a page. Each further time is for the case that the page is not full yet."""
     if wanted.outcomes == {"running"}:
         return []  # No stored row is running.
@@ -103,7 +103,7 @@ def list_reaches(snapshot: HostSnapshot, names: Iterable[str], wanted: RunFilter
     count = limit + 1 + limit // 10  # the page, the row that shows a next page, and a margin
     estimate = estimate_reach(recent, is_wanted, until, count, kept)
     widened = until - WIDENING * (until - estimate)
-    within_period = [int(at) for at in (estimate, widened) if at >= wanted.first + 1]
+    within_period = [at for at in (estimate, widened) if at >= wanted.first + 1]
     return [*dict.fromkeys(within_period), wanted.first]
 
 

@@ -3,7 +3,6 @@
 import heapq
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
 from typing import Final
 
 from cronstable.api import RunRecord
@@ -19,8 +18,19 @@ def estimate_reach(
 
     ``recent`` has the newest rows of each job, and ``kept`` is the length of a full history.
     """
-    newest = heapq.merge(*(_iter_times(rows, is_wanted, until, kept) for rows in recent), reverse=True)
-    return next(islice(newest, count - 1, None), -math.inf)
+    newest = [-math.inf] * count  # a heap of the latest times so far
+    for rows in sorted(filter(None, recent), key=_get_last_end, reverse=True):
+        if _get_last_end(rows) <= newest[0]:
+            break
+        for at in _iter_times(rows, is_wanted, until, kept):
+            if at <= newest[0]:
+                break
+            heapq.heapreplace(newest, at)
+    return newest[0]
+
+
+def _get_last_end(rows: Sequence[RunRecord]) -> float:
+    return rows[-1].finished_at
 
 
 def _iter_times(
