@@ -20,6 +20,7 @@ from cronstable_daemon.engine.state.rules import records
 from tests.audits import ask, to_seconds
 from tests.daemons import DUE, Fleet, virtual
 from tests.scenarios.audit.cluster import deploy, job, running, with_stores
+from tests.scenarios.audit.pages import store
 from tests.scenarios.audit.row_counts import count_rows
 from tests.terminal import type_in
 
@@ -228,6 +229,8 @@ async def test_a_question_ends_when_its_client_has_left(path):
 
     jobs = [job(f"j{number}", "0 8 * * *") for number in range(3 * JOBS_PER_READ)]
     async with Fleet(*jobs, at=DUE - 3600, state="shared").running() as fleet:
+        for each in jobs:
+            store(fleet, each["name"], DUE - DAY)
         endpoints = PeriodEndpoints(ApiContext((await fleet.start(wait=5)).host, None, None))
         (route,) = (each for each in collect_routes(endpoints) if each.path == path)
         with patch.object(MemoryStateStore, "read", read_and_leave), pytest.raises(ApiError):
