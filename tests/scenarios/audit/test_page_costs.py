@@ -6,9 +6,10 @@ from unittest.mock import patch
 import anyio
 import pytest
 
-from cronstable.api import Outcome, Pause, Resume, StartRun
+from cronstable.api import Outcome, Pause, Resume, RunKey, RunRecord, StartRun
 from cronstable.builtin.memory_state import MemoryStateStore
 from cronstable.testing.clock import until
+from cronstable_daemon.engine.state.rules.records import encode_run
 from tests.audits import ask
 from tests.daemons import DUE, virtual
 from tests.scenarios.access.sites import StoreSite
@@ -91,6 +92,17 @@ async def test_a_wanted_row_that_has_left_the_memory_is_listed():
             store(fleet, "j1", DUE - HOUR, outcome=Outcome.SKIPPED, reason="paused")
         node = await fleet.start(wait=5)
         assert list_jobs(await ask(node, "/runs", {"outcome": "cancelled"})) == ["j0", "j1"]
+
+
+@virtual
+async def test_a_late_run_is_listed_for_its_due_time_and_for_its_start_but_not_between():
+    async with Cluster(*JOBS, state="local").running() as fleet:
+        late = RunRecord(RunKey("late", "j0", DUE - 9 * HOUR), Outcome.SUCCESS, 0, DUE - HOUR, DUE - HOUR + 1, 1.0)
+        fleet.add_record("runs/j0", encode_run(late, "a"))
+        node = await fleet.start(wait=5)
+        for hours, listed in {10: [], 9: ["j0"], 5: [], 1: ["j0"]}.items():
+            at = DUE - hours * HOUR
+            assert list_jobs(await ask(node, "/runs", {"from": at - 60, "to": at + 60})) == listed
 
 
 @virtual

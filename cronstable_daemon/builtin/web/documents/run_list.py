@@ -73,7 +73,7 @@ class RunFilter(Struct, frozen=True):
         return is_named and overlaps and has_outcome
 
     def accepts_row(self, row: RunRecord) -> bool:
-        """Like ``accepts``, for a finished run or a skip."""
+        """Like ``accepts``, for a finished run or a skip. It also passes if it was due in the period."""
         if _is_skipped_start(row) and row.key.scheduled_at is not None:
             # The row of an outage is written when the outage is over.
             began: float = row.key.scheduled_at
@@ -81,6 +81,9 @@ class RunFilter(Struct, frozen=True):
         else:
             began = row.started_at or row.finished_at
             ended = row.finished_at
+        due = row.key.nominal_time
+        if due is not None and self.first <= due < began:
+            began = due  # A late run also belongs to the period for which it ran.
         if row.missed:
             outcome = "missed"
         elif row.outcome is Outcome.UNKNOWN:
