@@ -10,6 +10,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -27,6 +28,7 @@ import reading
 import repair
 import runners
 import setups
+import shell_bursts
 import sustained
 import timeline
 import users
@@ -43,6 +45,7 @@ SCENARIOS = (
     "user",
     *burst.STORES,
     *burst.OUTPUTS,
+    *shell_bursts.COMMANDS,
     "logs",
     "logs-bucket",
     "search",
@@ -90,7 +93,10 @@ Result = tuple[float, ...] | str
 
 @dataclass(frozen=True)
 class Scenario:
-    """One table. ``rounds`` gives the default number of measurements for a number of jobs."""
+    """One table. ``rounds`` gives the default number of measurements for a number of jobs.
+
+    ``close`` ends what ``measure`` has kept running between the measurements of one size.
+    """
 
     columns: tuple[str, ...]
     measure: Callable[[Case], tuple[float, ...]]
@@ -98,6 +104,7 @@ class Scenario:
     rounds: Callable[[int], int] = lambda jobs: 1
     concurrent: bool = False
     unit: str = "Jobs"
+    close: Callable[[], None] = lambda: None
 
 
 def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
@@ -120,6 +127,11 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
     if name in burst.OUTPUTS:
         measure = partial(burst.measure, due=options.due, store=None, output=burst.OUTPUTS[name])
         return Scenario(burst.list_columns(None), measure, (options.due,))
+    if name in shell_bursts.COMMANDS:
+        turns = shell_bursts.BurstsInTurns(shell_bursts.COMMANDS[name], 1 + len(options.beside), options.slot)
+        return Scenario(
+            shell_bursts.COLUMNS, turns.measure, (options.due,), lambda jobs: shell_bursts.ROUNDS, close=turns.close
+        )
     if name in ("logs", "logs-bucket"):
         measure = partial(whole_logs.measure, in_bucket=name == "logs-bucket")
         return Scenario(whole_logs.COLUMNS, measure, whole_logs.SIZES, unit="Output (MiB)")
@@ -148,14 +160,15 @@ def measure_size(scenario: Scenario, options: argparse.Namespace, jobs: int) -> 
     programs = [options.program, *options.beside]
     samples: list[list[tuple[float, ...]]] = [[] for _ in programs]
     failures: dict[int, str] = {}
-    for _ in range(options.rounds or scenario.rounds(jobs)):
-        for i, program in enumerate(programs):
-            if i in failures:
-                continue
-            try:
-                samples[i].append(scenario.measure(Case(program, jobs, options.timeout)))
-            except MeasurementFailed as error:
-                failures[i] = str(error)
+    with closing(scenario):
+        for _ in range(options.rounds or scenario.rounds(jobs)):
+            for i, program in enumerate(programs):
+                if i in failures:
+                    continue
+                try:
+                    samples[i].append(scenario.measure(Case(program, jobs, options.timeout)))
+                except MeasurementFailed as error:
+                    failures[i] = str(error)
     return [failures.get(i) or summarize(rows) for i, rows in enumerate(samples)]
 
 
@@ -226,10 +239,11 @@ def parse_options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     add("--program", type=_find_program, default=own, help="the executable to measure (default: this environment's)")
     add("--beside", type=_find_program, action="append", default=[], metavar="PROGRAM", help="measure this one too")
     add("--jobs", type=_parse_count, nargs="+", help="the numbers of jobs (default: 1000 10000 100000)")
-    add("--rounds", type=_parse_count, help="measurements per row (default: 1, and more for validate)")
+    add("--rounds", type=_parse_count, help="measurements per row (default: 1, and more for some)")
     add("--timeout", type=_parse_count, default=60, help="seconds to wait for a start or takeover (default: 60)")
     add("--seconds", type=_parse_count, default=60, help="the duration of idle, sustained and pool (default: 60)")
     add("--due", type=_parse_count, default=1000, help="the number of jobs in a burst (default: 1000)")
+    add("--slot", type=_parse_count, default=5, help="the seconds for a burst of shell commands (default: 5)")
     add("--bursts", type=_parse_count, default=5, help="the number of bursts for a runner (default: 5)")
     add("--signal", choices=("KILL", "TERM", "STOP"), default="KILL", help="what the leader is sent (default: KILL)")
     options = parser.parse_args(arguments)

@@ -44,8 +44,9 @@ def measure(case: Case, due: int, store: str | None, output: str | None = None) 
         sections = {"captured": {"defaults": {"captureStdout": True}}, "saved": {"logs": {"path": f"{directory}/logs"}}}
         with run_setup(case, jobs, store, **sections.get(output or "", {})) as setup:
             first = int((time.time() + 6) // period + 2) * period
-            rows = [_measure_burst(setup, stamps, first + i * period, period, bare) for i in range(BURSTS)]
-    return (due, *(statistics.median(values) for values in zip(*rows, strict=True)))[: len(list_columns(store))]
+            rows = [measure_burst(setup, stamps, first + i * period, period) for i in range(BURSTS)]
+    median, slow, *others = (statistics.median(values) for values in zip(*rows, strict=True))
+    return (due, median, slow, median / 1000 / bare, *others)[: len(list_columns(store))]
 
 
 def _measure_bare_loop(stamps: list[Path]) -> float:
@@ -56,7 +57,8 @@ def _measure_bare_loop(stamps: list[Path]) -> float:
     return max(0.001, statistics.median(stamp.stat().st_mtime for stamp in stamps) - began)
 
 
-def _measure_burst(setup: Setup, stamps: list[Path], at: int, period: int, bare: float) -> tuple[float, ...]:
+def measure_burst(setup: Setup, stamps: list[Path], at: int, period: int) -> tuple[float, ...]:
+    """Return the figures of the burst at the time ``at``, which may take ``period`` seconds."""
     sleep_until(at - 0.3)
     before, commits = [node.read_cpu_seconds() for node in setup.nodes], setup.count_transactions()
     sleep_until(at + period - 0.6)
@@ -67,4 +69,4 @@ def _measure_burst(setup: Setup, stamps: list[Path], at: int, period: int, bare:
         raise MeasurementFailed(f"only {len(delays)} of {len(stamps)} runs started within {period} s")
     median, memory = statistics.median(delays), read_rss_mib(setup.nodes[0].process.pid)
     slow = delays[int(len(delays) * 0.99)]
-    return 1000 * median, 1000 * slow, median / bare, sum(used), memory, used[-1], commits / len(stamps)
+    return 1000 * median, 1000 * slow, sum(used), memory, used[-1], commits / len(stamps)

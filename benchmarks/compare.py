@@ -1,4 +1,4 @@
-"""Measures a burst, the start and an aged site in turns with a commit, and fails if this checkout is slower."""
+"""Measures bursts, the start and an aged site in turns with a commit, and fails if this checkout is slower."""
 
 import argparse
 import math
@@ -21,6 +21,8 @@ PLUGINS = "fs logs flow notify-webhook postgres"
 LIMIT = 1.2
 PLAN = {
     "burst-postgres --jobs 1000 --rounds 3": {"Median delay (ms)": 20, "CPU per run (ms)": 0.1},
+    "burst-shell --jobs 1000": {"Median delay (ms)": 20, "CPU per run (ms)": 0.1},
+    "burst-shell-line --jobs 1000": {"Median delay (ms)": 20, "CPU per run (ms)": 0.1},
     "validate --jobs 1 10000 --rounds 7": {"CPU (s)": 0.02},
     "idle --jobs 1000 --seconds 1 --rounds 5": {"Start (s)": 0.05, "Memory (MiB)": 1},
     "aged --jobs 300 --rounds 3": {

@@ -26,8 +26,8 @@ def test_each_program_gets_its_figures_or_its_error():
 
 @pytest.mark.slow
 def test_a_failure_of_the_measured_program_fails_the_command():
-    done = run_bench("burst", "burst-directory", "filesystem", "--program", "false")
-    assert (done.returncode, done.stdout.count("| 3 | exit code 1")) == (1, 3)
+    done = run_bench("burst", "burst-directory", "burst-shell", "filesystem", "--program", "false")
+    assert (done.returncode, done.stdout.count("| 3 | exit code 1")) == (1, 4)
 
 
 @pytest.mark.parametrize(
@@ -45,6 +45,12 @@ def test_an_aged_site_has_a_full_history():
     if "Skipped" in done.stdout:
         pytest.skip(done.stdout.splitlines()[-1])
     assert re.search(r"^\| 3 \| 3,0\d\d( \| [\d.,]+){12} \|$", done.stdout, re.MULTILINE), done.stdout + done.stderr
+
+
+@pytest.mark.slow
+def test_shell_commands_are_measured_in_a_burst():
+    done = run_bench("burst-shell-line", "--slot", "3")
+    assert re.search(r"^\| 3( \| [\d.,]+){4} \|$", done.stdout, re.MULTILINE), done.stdout + done.stderr
 
 
 @pytest.mark.slow

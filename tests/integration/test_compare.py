@@ -68,8 +68,8 @@ def test_the_programs_take_turns_and_their_medians_decide(run, capsys, new, rati
         return {"old": 100.0, "new": new}[side]
 
     assert run(figure) == code
-    assert turns == ["old", "new"] * 15
-    assert capsys.readouterr().out.count(f"| 100 | {new:.0f} | {ratio} |") == 15
+    assert turns == ["old", "new"] * 21
+    assert capsys.readouterr().out.count(f"| 100 | {new:.0f} | {ratio} |") == 19
 
 
 @pytest.mark.parametrize("failing", ["old", "new"])
