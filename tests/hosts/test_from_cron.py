@@ -1,6 +1,7 @@
 """Follows "From cron" on two machines with real systemd, and then "From cron to a cluster" with the role."""
 
 import re
+import textwrap
 
 import pytest
 
@@ -8,11 +9,12 @@ from tests.hosts.clusters import set_up_postgres
 from tests.hosts.lab import PATIENCE, RECORDS, make_job
 from tests.hosts.sites import FOLDER, Site, expect_each_second_once, relocate_certificate
 from tests.integration.daemon import wait_until
-from tests.packaging.pages import read_blocks
+from tests.packaging.pages import REPO, read_blocks
 
 pytestmark = [pytest.mark.machines, pytest.mark.usefixtures("libraries")]
 
 FROM_CRON = read_blocks("docs/install/from-cron.md")
+NODES = read_blocks("docs/operations/nodes.md")
 PAGE = read_blocks("docs/install/from-cron-to-a-cluster.md")
 
 
@@ -25,7 +27,8 @@ def relocate(block):
 def test_the_role_takes_over_servers_that_have_left_cron(lab):
     set_up_postgres(lab)
     site = Site(lab)
-    site.nodes.pop().shut_down()
+    spare = site.nodes.pop()
+    spare.shut_down()
     site.type_in("sudo apt-get install -qy ansible-core python3-venv")
     for node in site.nodes:
         node.sh("apt-get update; useradd -m ann; mkdir -p /etc/cron.d")
@@ -42,6 +45,7 @@ def test_the_role_takes_over_servers_that_have_left_cron(lab):
     site.type_in(copy)
     for node in site.nodes:
         site.type_in(migrate, on=node)
+        assert node.sh("grep -rl change-me /home/admin --exclude-dir=checkout || true") == ""
     assert site.deploy(confirmation).count("is healthy") == 2
     for node in site.nodes:
         assert node.sh("cronstable status").startswith("2 of 2 nodes up")
@@ -51,10 +55,40 @@ def test_the_role_takes_over_servers_that_have_left_cron(lab):
     expect_each_second_once(lab)
     site.expect_no_change()
 
+    a, b = site.nodes
+    replace_server(site, a, spare)
+    assert "node-a.ann.invoices" in spare.sh("cronstable status")
+    assert "2 of 2 nodes up" in spare.sh("cronstable status")
+
+    site.type_in(NODES["Retire a server"][0] + NODES["Go back to cron"][0], on=b)
+    assert "\n0 3 * * * ann invoices" in b.sh("cat /etc/cron.d/shop")
+    site.nodes.remove(b)
     before = site.describe_nodes()
-    site.type_in(f"rm {FOLDER}/node-b.cron.d-shop.yaml")
+    site.type_in(f"rm {FOLDER}/node-b.cron.d-shop.yaml; sed -i /node-b/d ~/site/inventory.yml")
     word = "imported:node-b.cron.d-shop.yaml"
     assert word in site.deploy("-e cronstable_guard=false", fails=True)
     assert site.describe_nodes() == before
     site.deploy(f"-e cronstable_confirm={word}")
-    assert "node-b" not in site.nodes[1].sh("ls /etc/cronstable.d")
+    assert "node-b" not in spare.sh("ls /etc/cronstable.d")
+    expect_each_second_once(lab)
+
+
+def replace_server(site, old, new):
+    """Add node-c, which has never had crontabs, and let it take the place of node-a."""
+    reference = (REPO / "docs/reference/ansible.md").read_text()
+    override = textwrap.indent(re.search(r"web4:\n.*?(?=```)", reference, re.DOTALL)[0], "    ")
+    hosts = f"    node-a:\n    node-b:\n{override.replace('web4', 'node-c')}"
+    inventory = site.type_in("cat ~/site/inventory.yml")
+    site.laptop.write("/home/admin/site/inventory.yml", re.sub(r"hosts: .*\n", f"hosts:\n{hosts}", inventory))
+    new.boot()
+    new.sh("useradd -m ann; mkdir -p /etc/cron.d")
+    new.write("/etc/cron.d/shop", old.sh("cat /etc/cron.d/shop"))
+    site.nodes.append(new)
+    site.deploy()
+    site.type_in(relocate(NODES["Replace a server"][0]).replace("web4", "node-c"))
+    site.deploy()
+    assert "host: node-c" in new.sh("cat /etc/cronstable.d/node-a.*")
+    site.type_in(NODES["Retire a server"][0], on=old)
+    site.nodes.remove(old)
+    site.type_in("sed -i /node-a/d ~/site/inventory.yml")
+    site.deploy()

@@ -14,6 +14,7 @@ from tests.packaging.pages import REPO, read_blocks
 pytestmark = [pytest.mark.machines, pytest.mark.usefixtures("libraries")]
 
 PAGE = read_blocks("docs/operations/nodes.md")
+REMOVE = PAGE["Retire a server"][0] + REFERENCE["Remove cronstable from a node"][0]
 COMMIT = "git init -q; git add .; git commit -qm edit"
 
 
@@ -113,7 +114,7 @@ def test_a_root_daemon_leaves_the_home_to_its_user(lab):
         run_job(node, "home")
         assert node.sh("find /var/{lib,log}/cronstable ! -user cronstable") == ""
     assert site.messages == []
-    site.type_in(*PAGE["Remove cronstable from a node"], on=c, folder="~")
+    site.type_in(REMOVE, on=c, folder="~")
     assert c.sh("find /var -name '*cronstable*'") == ""
 
 
@@ -150,7 +151,7 @@ def test_the_guard_tls_a_pipeline_and_the_end_of_a_node(lab):
     site.type_in(*PAGE["Upgrade the system"])
     c.shut_down()
     c.boot()
-    preparation, pipeline = PAGE["Deploy from CI"]
+    preparation, pipeline = REFERENCE["Deploy from CI"]
     site.type_in(f"{preparation}git clone -q ~/site ~/ci; grep -q ANSIBLE_VAULT {FOLDER}/secrets/token")
     site.type_in(f"echo '# newer than the pin' >>cronstable/__init__.py; {COMMIT}")
     variables = "CRONSTABLE_REPOSITORY=~/checkout VAULT_PASSWORD_FILE=~/vault-password"
@@ -160,7 +161,7 @@ def test_the_guard_tls_a_pipeline_and_the_end_of_a_node(lab):
 
     certificate, key = issue_certificate()
     site.write("web.pem", certificate)
-    (encrypt,) = PAGE["Replace or add an encrypted secret"]
+    (encrypt,) = REFERENCE["Replace or add an encrypted secret"]
     for name in ("web.key", "added"):
         site.type_in(f"printf %s '{key}' >~/new-secret\n{encrypt.replace('web.key', name)}")
     assert "PRIVATE KEY" not in site.type_in("git pull -q; git log -p", folder="~/ci")
@@ -173,6 +174,6 @@ def test_the_guard_tls_a_pipeline_and_the_end_of_a_node(lab):
         b.sh("systemctl reload cronstable")
         wait_until(lambda: "nodes up" in b.sh("cronstable status || true"), 10, "the new certificate")
 
-    site.type_in(*PAGE["Remove cronstable from a node"], on=c, folder="~")
+    site.type_in(REMOVE, on=c, folder="~")
     folders = "/etc /home /opt /root /tmp /usr/local /var"
     assert c.sh(f"find {folders} -name '*cronstable*'; grep -rlsF -e {c.token} -e change-me {folders} || true") == ""

@@ -1,6 +1,6 @@
 """Follows a guide on several machines.
 
-Each machine is a directory and a port. Shell functions stand in for ``sudo``, ``useradd``, ``hostname`` and
+Each machine is a directory and a port. Shell functions stand in for ``sudo``, ``useradd``, ``ssh``, ``hostname`` and
 ``systemctl``. The nodes share the tests' Python environment. In ``make test-install``, node-a gets its own.
 The steps by hand take the place of the playbook, which ``tests/hosts`` runs on whole machines.
 """
@@ -19,6 +19,7 @@ NODES = ("node-a", "node-b", "node-c")
 STAND_INS = r"""
 sudo() { [ "$1" != -u ] || shift 2; "$@"; }
 useradd() { :; }
+ssh() { (cd; eval "$2"); }
 hostname() { echo $NODE; }
 systemctl() {
   local unit=~/$NODE/etc/systemd/system/cronstable.service pid=~/$NODE/pid
@@ -58,6 +59,18 @@ class Reader:
             text = text.replace(f"{node}:8080", f"127.0.0.1:{port}")
         text = text.replace("/var/log/cronstable", "${HOME}/${NODE}/var/log")
         return re.sub(r" /(opt|etc|usr/local)/", rf" ~/{on}/\1/", text)
+
+    def copy_files(self, node, *, validates=True):
+        """Follow "Copy the files" for one node. A validation costs a CPU second, and a reload repeats it."""
+        self.follow("Copy the files", on=node)
+        program = self._home / node / "usr/local/bin/cronstable"
+        real = program.readlink()
+        if not validates:
+            self._shell.run(f"ln -sf /bin/true {program}")
+        self._shell.run(f"cd {REPO}")
+        output = self.follow("Copy the files", 1, on=node)
+        self._shell.run(f"ln -sf {real} {program}", "cd")
+        return output
 
     def write_site(self):
         """Follow "Write the configuration" of the production guide, and do the editor's part."""

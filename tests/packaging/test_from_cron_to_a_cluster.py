@@ -4,12 +4,14 @@ Each server has its own name, zone, users, processes and boot ID. Shell function
 """
 
 import os
+import re
 import subprocess
 import sys
 import time
 from collections import defaultdict
 from contextlib import ExitStack
 from datetime import datetime
+from functools import partial
 
 import pytest
 
@@ -19,9 +21,16 @@ from tests.packaging.pages import DEBIAN_CERTIFICATE, REPO, Shell, read_blocks
 pytestmark = pytest.mark.integration
 
 PAGE = read_blocks("docs/install/from-cron-to-a-cluster.md")
+NODES = read_blocks("docs/operations/nodes.md")
+NEW_SERVER = read_blocks("docs/reference/ansible.md")["A new server for imported jobs"]
 NAMESPACES = ["unshare", "--uts", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
-SERVERS = {"web1": ("ann", "Asia/Tokyo", "invoices"), "web2": ("bob", "America/Lima", "backup")}
-"""The user, the zone and the own job of each server. Both also have the lines of ``worker`` and ``rotate``."""
+SERVERS = {
+    "web1": ("ann", "Asia/Tokyo", "invoices"),
+    "web2": ("bob", "America/Lima", "backup"),
+    "web3": ("bob", "Europe/Berlin", "backup"),
+    "web4": ("ann", "Asia/Tokyo", "invoices"),
+}
+"""The user, the zone and the own job of each server. All also have the lines of ``worker`` and ``rotate``."""
 BOOT = r"""
 hostname $HOST
 mkdir -p disk/{upper,work,lib,spool/cron/crontabs}
@@ -38,8 +47,9 @@ sudo() { "$@"; }
 make() { :; }
 systemctl() {
   case $1 in
-    stop) kill $daemon; wait $daemon; daemon= ;;
+    stop|disable) kill $daemon; wait $daemon; daemon= ;;
     enable|reload-or-restart)
+      [ "$*" != "enable cronstable" ] || return 0
       if [ "${daemon-}" ]; then kill -HUP $daemon; return; fi
       env -i PATH=/usr/bin:/bin CRONSTABLE_KEEP_GOING=1 $BIN/cronstable -c /etc/cronstable.d >>~/log 2>&1 & daemon=$! ;;
   esac
@@ -57,9 +67,15 @@ cronstable import crontab --all --into /etc/cronstable.d
 sed -i 's/"\* \* \* \* \*"/"* * * * * * *"/' /etc/cronstable.d/$HOST.*  # A crontab cannot say "each second".
 cronstable switch from-cron && systemctl enable --now cronstable
 """
-SSH = """
-ssh() { tar -cC ~/$1/disk/upper cronstable.d; }
-scp() { if [ $1 = -rp ]; then cp $1 $2 ~/${3%:}; else cp ~/server.pem $2; fi; }
+SSH = r"""
+ssh() {
+  case $2 in
+    sudo) tar -cC ~/$1/disk/upper cronstable.d ;;
+    "sudo sh"*) (sudo() { "$@"; }; eval "${2//\/etc/$HOME/$1/disk/upper}") ;;
+    *) (cd ~/$1; eval "$2") ;;
+  esac
+}
+scp() { cp ~/server.pem $2; }
 """
 
 
@@ -84,20 +100,21 @@ class Server:
 
     def run(self, *blocks):
         # The shell's `set -e` passes over a failure inside an `&&` list.
-        return self._shell.run(*(f"{block}\n[ $? = 0 ]" for block in blocks))
+        checked = (block.replace("\nrm -r ~", "\n[ $? = 0 ]\nrm -r ~") for block in blocks)
+        return self._shell.run(*(f"{block}\n[ $? = 0 ]" for block in checked))
 
     def leads(self):
         return '"is_leader": true' in self.run("cronstable status --json || true")
 
 
 @pytest.fixture
-def servers(tmp_path):
+def boot(tmp_path):
     if subprocess.run([*NAMESPACES, "true"], capture_output=True, check=False).returncode:
         pytest.skip("this test needs root, for a mount namespace")
     (tmp_path / "ledger").touch()
     (tmp_path / "ledger").chmod(0o666)
     with ExitStack() as stack:
-        yield [Server(name, tmp_path, stack) for name in SERVERS]
+        yield lambda name: Server(name, tmp_path, stack)
 
 
 def create_database(shell, database):
@@ -115,9 +132,37 @@ def read_ledger(folder):
     return ledger
 
 
-def test_the_join_changes_nothing_and_one_edit_lets_a_job_fail_over(database, servers, shell, tmp_path):
-    web1, web2 = servers
-    copy, migrate = PAGE["Move the history"]
+def wait_for_ledger(folder, *keys):
+    now = time.time()
+    wait_until(lambda: all(max(read_ledger(folder)[key], default=0) > now for key in keys), 60, f"runs: {keys}")
+
+
+def upload(shell, servers):
+    shell.run(PAGE["Move the history"][0].replace("web1 web2", " ".join(server.name for server in servers)))
+
+
+def deploy(shell, servers):
+    upload(shell, servers)
+    for server in servers:
+        server.run(*PAGE["Deploy"])
+
+
+def move_history(shell, servers):
+    upload(shell, servers)
+    for server in servers:
+        server.run(*PAGE["Prepare"], PAGE["Move the history"][1])
+
+
+def form_cluster(shell, database, servers):
+    create_database(shell, database)
+    collect = PAGE["Collect the files"][0].replace("@db/", f"@127.0.0.1:{database.port}/")
+    shell.run(SSH, collect.replace("&database", "\n   ttl: 3\n   <<: &database"))
+    move_history(shell, servers)
+    deploy(shell, servers)
+
+
+def test_the_join_changes_nothing_and_one_edit_lets_a_job_fail_over(database, boot, shell, tmp_path):
+    web1, web2 = servers = [boot("web1"), boot("web2")]
     steady = [
         "invoices web1 ann Asia/Tokyo",
         "rotate web1 root Asia/Tokyo",
@@ -125,22 +170,13 @@ def test_the_join_changes_nothing_and_one_edit_lets_a_job_fail_over(database, se
         "rotate web2 root America/Lima",
     ]
 
-    def wait_for_runs(*keys):
-        now = time.time()
-        wait_until(lambda: all(max(read_ledger(tmp_path)[key], default=0) > now for key in keys), 60, f"runs: {keys}")
+    wait_for_runs = partial(wait_for_ledger, tmp_path)
 
     for server in servers:
         server.run(LEAVE_CRON)
     wait_for_runs(*steady)
 
-    for server in servers:
-        server.run(*PAGE["Prepare"])
-    create_database(shell, database)
-    collect = PAGE["Collect the files"][0].replace("@db/", f"@127.0.0.1:{database.port}/")
-    shell.run(SSH, collect.replace("&database", "\n   ttl: 3\n   <<: &database"), copy)
-    for block in (migrate, *PAGE["Deploy"]):
-        for server in servers:
-            server.run(block)
+    form_cluster(shell, database, servers)
     wait_until(lambda: web2.run("cronstable status || true").startswith("2 of 2 nodes up"), 60, "both nodes")
     assert web1.leads()
     wait_for_runs(*steady)
@@ -162,11 +198,11 @@ def test_the_join_changes_nothing_and_one_edit_lets_a_job_fail_over(database, se
     for key in steady:
         assert sorted(ledger[key]) == list(range(min(ledger[key]), max(ledger[key]) + 1)), key
 
-    shell.run(*PAGE["Let a job fail over"], copy)
-    assert "ann" in web2.run("cronstable --validate-config -c ~/site/cronstable.d || true")
+    shell.run(*PAGE["Let a job fail over"])
+    upload(shell, [web2])
+    assert "ann" in web2.run("cronstable --validate-config -c ~/cronstable-upload/cronstable.d || true")
     web2.run("useradd -md /var/lib/ann ann")
-    for server in servers:
-        server.run(*PAGE["Deploy"])
+    deploy(shell, servers)
     wait_for_runs(*steady)
     web1.cut_power()
     wait_for_runs("invoices web2 ann Asia/Tokyo", *steady[2:])
@@ -177,3 +213,54 @@ def test_the_join_changes_nothing_and_one_edit_lets_a_job_fail_over(database, se
     assert len(invoices) == len(set(invoices))
     assert len(after["worker web2 bob America/Lima"]) == 1
     assert web2.run("cronstable runs web1.ann.invoices -n 1000").count("web1") >= len(ledger[steady[0]])
+
+
+@pytest.mark.release
+def test_servers_are_added_replaced_retired_and_taken_back_to_cron(database, boot, shell, tmp_path):
+    web1, web2, web3, web4 = map(boot, SERVERS)
+    wait_for_runs = partial(wait_for_ledger, tmp_path)
+    site = "~/site/cronstable.d"
+    for server in (web1, web2, web3):
+        server.run(LEAVE_CRON)
+    form_cluster(shell, database, [web1, web2])
+
+    shell.run(*NODES["Add a server"])
+    move_history(shell, [web3])
+    deploy(shell, [web1, web2, web3])
+    wait_for_runs("backup web3 bob Europe/Berlin", "invoices web1 ann Asia/Tokyo")
+
+    web4.run("rm -rf /etc/cronstable.d; userdel ann || true; useradd -md /var/lib/ann ann", *NEW_SERVER)
+    deploy(shell, [web4])
+    web1.run("tar -cf ~/../crontabs.tar /etc/crontab /var/spool/cron/crontabs")
+    web4.run("tar -xf ~/../crontabs.tar -C /")
+    # These jobs are always due, so the old server gets the edit first.
+    shell.run(*NODES["Replace a server"])
+    deploy(shell, [web1, web2, web3, web4])
+    web1.run(*NODES["Retire a server"])
+    wait_for_runs("invoices web4 ann Asia/Tokyo", "rotate web4 root Asia/Tokyo")
+    assert "web1" in web4.run("cronstable runs web1.ann.invoices -n 1000")
+
+    web3.run(*NODES["Retire a server"])
+    shell.run(f"rm {site}/web3.*", *PAGE["Let a job fail over"])
+    web2.run("useradd -md /var/lib/ann ann", "echo sesame >/etc/cronstable.d/secrets/own")
+    deploy(shell, [web2, web4])
+    assert "web3" not in web2.run("ls /etc/cronstable.d")
+    assert web2.run("cat /etc/cronstable.d/secrets/own") == "sesame\n"
+
+    one, last = NODES["Go back to cron"]
+    active = "grep -h '^[*@]' /etc/crontab /var/spool/cron/crontabs/*"
+    assert "web1.ann.invoices" in web4.run(*NODES["Retire a server"], f"! {one}")
+    assert re.findall(r"/run/(\w+)", web4.run(active)) == ["rotate", "worker"]
+    shell.run(f"rm {site}/web1.crontab.yaml; sed -i '/name: web1.ann.worker/,/lineChecksum/d' {site}/web1.ann.yaml")
+    deploy(shell, [web2])
+    wait_for_runs("invoices web2 ann Asia/Tokyo")
+    print(web2.run("cronstable status || true; cronstable audit || true"))
+
+    web2.run("systemctl disable", last)
+    web4.run(last)
+    assert re.findall(r"/run/(\w+)", web4.run(active)) == ["rotate", "worker", "invoices"]
+    ledger = read_ledger(tmp_path)
+    for job in ("invoices", "rotate"):
+        times = [due for key in ledger if key.startswith(job) and key.endswith("Tokyo") for due in ledger[key]]
+        assert len(times) == len(set(times)), job
+    assert not list(tmp_path.glob("web?/cronstable-upload"))

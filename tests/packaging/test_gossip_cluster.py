@@ -17,7 +17,10 @@ pytestmark = [
 ]
 
 ADDRESSES = {"node-a": "127.0.0.1", "node-b": "127.0.0.2", "node-c": "127.0.0.3"}
-SCP = 'scp() { local to=${*: -1}; cp "${@:1:$#-1}" ~/${to%%:*}/home/${to#*:}; }'
+SSH = """
+ssh() { (cd ~/$1/home; eval "$2"); }
+scp() { cp $1 ~/${2%%:*}/home/${2#*:}; }
+"""
 
 
 def set_up_cluster(shell, chat, free_ports, home):
@@ -29,23 +32,23 @@ def set_up_cluster(shell, chat, free_ports, home):
         "https://chat.example.org": f"http://127.0.0.1:{chat.server_port}",
         "*:8080": "127.0.0.1:${PORT}",
         "/var/lib/cronstable/state": "${HOME}/${NODE}/var/lib/state",
-        "root:cronstable": f"{os.getuid()}:{os.getgid()}",
+        "~/cronstable-upload": "~/$NODE/home/cronstable-upload",
         "-g cronstable": f"-g {os.getgid()}",
     }
     reader = Reader(shell, home, web_ports, replacements, ["docs/install/gossip.md"], folder="cronstable.d")
     for node in NODES:
         reader.install(node)
         (home / node / "home").mkdir()
-    shell.run(SCP, f"cd {REPO}")
+    shell.run(SSH, f"cd {REPO}")
     reader.follow("Install", 1, without=None if os.environ.get("CRONSTABLE_INSTALL_TESTS") else "-m venv|pip install")
     assert "ca.key belongs on no node" in reader.follow("Make the certificates")
     assert ": valid, 2 jobs" in reader.follow("Write the configuration")
     for node, address in ADDRESSES.items():
         # The nodes share one machine, so each needs its own name, address and root directory.
-        section = home / node / "home/cronstable.d/cluster.yaml"
+        section = home / node / "home/cronstable-upload/cronstable.d/cluster.yaml"
         text = section.read_text().replace("*", address).replace(":8443", f":{port}")
         section.write_text(text.replace("/etc/", f"{home}/{node}/etc/") + f"  nodeName: {node}\n")
-        shell.run(f"cd ~/{node}/home")
+        shell.run(f"cd {REPO}")
         reader.follow("Start", on=node)
     return reader
 
@@ -54,7 +57,7 @@ def test_a_new_user_sets_up_three_nodes_and_renews_a_certificate(shell, chat, fr
     reader = set_up_cluster(shell, chat, free_ports, tmp_path)
     for node in NODES:
         wait_until(lambda node=node: "3 of 3 nodes up" in reader.follow("Check", on=node), 60, "three nodes")
-    assert not list(tmp_path.glob("node-*/**/ca.key"))
+    assert not [*tmp_path.glob("node-*/**/ca.key"), *tmp_path.glob("node-*/home/*")]
     reader.follow("Check", 1)
     assert shell.run("cronstable audit").startswith("All ok")
     alerts = [f"Cron job 'alert-test' {news}" for news in ("has failed", "has recovered")]

@@ -33,7 +33,7 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
         "https://chat.example.org": f"http://127.0.0.1:{chat.server_port}",
         "*:8080": "127.0.0.1:${PORT}",
         "  postgres: &database": "  nodeName: ${NODE}\n  postgres: &database",
-        "root:cronstable": f"{os.getuid()}:{os.getgid()}",
+        "-g cronstable": f"-g {os.getgid()}",
         "ssh -t node-a ": "",
         "cronstable test-alert": "cronstable test-alert -c /etc/cronstable.d",
         "30 2 * * *": f"30 {hour} * * *",
@@ -50,7 +50,7 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     (tmp_path / "site/cronstable.d/database.pem").write_text(printed)
     reader.follow("Deploy", without="ansible-playbook")
     for node in NODES:
-        assert re.fullmatch(r".*: valid, 1 job\n", reader.follow("Copy the files", on=node))
+        assert re.fullmatch(r".*: valid, 1 job\n", reader.copy_files(node))
         reader.follow("Start", on=node)
     reader.follow("Test the alert")
     assert "cronstable-test-alert" in chat.subjects[0]
@@ -58,7 +58,7 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
 
     def roll_out(job, command):
         for node in NODES:
-            reader.follow("Copy the files", on=node, without="--validate-config")
+            reader.copy_files(node, validates=False)
             reader.follow("Apply an edit", on=node)
         wait_until(lambda: all(command in str(reader.get(node, f"/jobs/{job}")) for node in NODES), 60, "reloads")
 
@@ -89,10 +89,10 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     assert "drained node-a, which is idle" in reader.follow("Drain a node")
 
     reader.install("node-d")
-    reader.follow("Copy the files", on="node-d")
+    reader.copy_files("node-d")
     reader.follow("Start", on="node-d")
     assert "export-orders" in shell.run("cronstable status")
-    reader.follow("Add or remove a node", on="node-d")
+    shell.run("NODE=node-d systemctl disable")
 
     reader.follow("Back up and restore the database")
     reader.follow("Back up and restore the database", 1)

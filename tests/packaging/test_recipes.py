@@ -45,7 +45,7 @@ class Recipe:
         replacements = {
             "https://chat.example.org": f"http://127.0.0.1:{chat.server_port}",
             "*:8080": "127.0.0.1:${PORT}",
-            "root:cronstable": f"{os.getuid()}:{os.getgid()}",
+            "-g cronstable": f"-g {os.getgid()}",
             'schedule: "30 2 * * *"': self._schedule,
             'echo "exporting $CRONSTABLE_SCHEDULED_AT"': f"{home}/node-a/opt/export 2>&1",
         }
@@ -64,7 +64,7 @@ class Recipe:
         production.write_site()
         cluster = home / "site/cronstable.d/cluster.yaml"
         cluster.write_text(re.sub(r"cluster:.*?(?=^logs:)", STORE, cluster.read_text(), flags=re.DOTALL | re.MULTILINE))
-        production.follow("Copy the files")
+        production.copy_files("node-a", validates=False)
         production.follow("Start")
         production.wait_until_rerun_is_accepted("node-a", "export")
 
@@ -75,7 +75,7 @@ class Recipe:
         text = re.sub(r'schedule: ".*?"', self._schedule, re.sub(r"initialDelay: \w+", "initialDelay: 0.1", text))
         text = text.replace("localhost:8080", "127.0.0.1:${PORT}")
         (self._home / name).write_text(re.sub(r"/(opt|etc|mnt|srv)/", rf"{self._home}/node-a/\1/", text))
-        assert re.fullmatch(r".*: valid, \d jobs\n", self._production.follow("Copy the files")), "it has a finding"
+        assert re.fullmatch(r".*: valid, \d jobs\n", self._production.copy_files("node-a")), "it has a finding"
         self._production.follow("Apply an edit")
         job = re.search(r"- name: (\S+)", text)[1]
         wait_until(lambda: job in str(self.reader.get("node-a", "/jobs")), 60, "the reload")
