@@ -51,7 +51,8 @@ systemctl() {
     enable|reload-or-restart)
       [ "$*" != "enable cronstable" ] || return 0
       if [ "${daemon-}" ]; then kill -HUP $daemon; return; fi
-      env -i PATH=/usr/bin:/bin CRONSTABLE_KEEP_GOING=1 $BIN/cronstable -c /etc/cronstable.d >>~/log 2>&1 & daemon=$! ;;
+      env -i PATH=/usr/bin:/bin HOME=$HOME CRONSTABLE_KEEP_GOING=1 $BIN/cronstable -c /etc/cronstable.d >>~/log 2>&1 &
+      daemon=$! ;;
   esac
 }
 """
@@ -251,7 +252,7 @@ def test_servers_are_added_replaced_retired_and_taken_back_to_cron(database, boo
     active = "grep -h '^[*@]' /etc/crontab /var/spool/cron/crontabs/*"
     assert "web1.ann.invoices" in web4.run(*NODES["Retire a server"], f"! {one}")
     assert re.findall(r"/run/(\w+)", web4.run(active)) == ["rotate", "worker"]
-    shell.run(f"rm {site}/web1.crontab.yaml; sed -i '/name: web1.ann.worker/,/lineChecksum/d' {site}/web1.ann.yaml")
+    shell.run(f"rm {site}/web1.etc-crontab.yaml; sed -i '/name: web1.ann.worker/,/lineChecksum/d' {site}/web1.ann.yaml")
     deploy(shell, [web2])
     wait_for_runs("invoices web2 ann Asia/Tokyo")
     print(web2.run("cronstable status || true; cronstable audit || true"))
