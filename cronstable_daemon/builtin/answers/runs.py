@@ -70,7 +70,7 @@ class RunResultJson(FailTextJson, MissedJson, ManualStartJson):
     skip_cause: NotRequired[
         Annotated[
             str,
-            one_of("parent-not-ok", "parent-succeeded", "nothing-to-do"),
+            one_of("parent-not-ok", "parent-succeeded", "nothing-to-do", "in-cron"),
             Meta(description="The rule's code for `skip_detail`."),
         ]
     ]
