@@ -132,8 +132,9 @@ class Process:
         return self.exit_code if self.killed_by is None else -self.killed_by
 
     async def wait_for_output(self, streams):
-        await anyio.lowlevel.checkpoint()
-        return [stream for stream in streams if getattr(self, stream)]
+        written = [stream for stream in streams if getattr(self, stream)]
+        await (anyio.lowlevel.checkpoint() if written else self.wait())
+        return written
 
     @property
     def is_over(self):

@@ -16,6 +16,8 @@ _SIGNALS = frozenset(signal.valid_signals()) - {signal.SIGKILL, signal.SIGSTOP}
 _CAN_SPAWN = sys.platform == "linux" and hasattr(os, "posix_spawn")
 _UNSUPPORTED = frozenset({errno.EINVAL, errno.ENOSYS, errno.EPERM})
 """The errors of ``posix_spawn`` if the C library, the kernel or a seccomp filter refuses one of its steps."""
+_has_setsid = True
+"""False once ``posix_spawn`` has refused it. Each try converts the whole environment before it fails."""
 
 
 def start_process(
@@ -34,17 +36,18 @@ def start_process(
     others are given, it has an empty stdin, and the daemon's stdout and stderr.
     Raise OSError, ValueError or SubprocessError.
     """
-    if _CAN_SPAWN and cwd is None and not keep and "/" in argv[0]:
+    global _has_setsid
+    if _CAN_SPAWN and _has_setsid and cwd is None and not keep and "/" in argv[0]:
         actions: list[tuple[object, ...]] = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
         actions += [
             (os.POSIX_SPAWN_DUP2, fd, target) for target, fd in enumerate((stdin, stdout, stderr)) if fd is not None
         ]
         try:
-            # A Python that was built against glibc before 2.26, as conda-forge's is, does not implement setsid.
-            with suppress(NotImplementedError):
-                return os.posix_spawn(
-                    argv[0], tuple(argv), env, file_actions=actions, setsid=True, setsigdef=_SIGNALS, setsigmask=()
-                )
+            return os.posix_spawn(
+                argv[0], tuple(argv), env, file_actions=actions, setsid=True, setsigdef=_SIGNALS, setsigmask=()
+            )
+        except NotImplementedError:
+            _has_setsid = False  # This Python was built against glibc before 2.26, as conda-forge's is.
         except OSError as error:
             if error.errno not in _UNSUPPORTED:
                 raise

@@ -92,6 +92,7 @@ class Process(Protocol):
         """Wait for the first output or the exit. Call this once, before ``read``. It reads nothing itself.
 
         Return those of the captured ``streams`` that may have output, in the order in which it has arrived.
+        If there are none, the process has exited.
         """
 
     @property

@@ -356,10 +356,10 @@ class CommandRunner(GroupRunner):
         with self._until_cancelled():
             streams = await process.wait_for_output(streams)
         if not streams:
-            return await self._wait(process)
+            return await self._note_exit(process)
         # After the exit, neither a background child that holds a pipe nor a congested log may keep the run open.
         if process.is_over:
-            code = await self._wait(process)
+            code = await self._note_exit(process)
             with anyio.move_on_after(OUTPUT_GRACE) as copying:
                 for stream in streams:
                     await _copy(process, stream, write)

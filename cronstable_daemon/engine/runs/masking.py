@@ -233,7 +233,7 @@ class MaskedRelay:
 
     def finish(self) -> bytes:
         """Return all that is held back."""
-        return self._take(len(self._held))
+        return self._take(len(self._held)) if self._held else b""
 
     def _take(self, size: int) -> bytes:
         text = self._held[:size].decode("utf-8", "surrogateescape")

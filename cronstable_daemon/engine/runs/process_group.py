@@ -82,6 +82,10 @@ class GroupRunner:
         if waiting.cancelled_caught and (tree := process.open_tree(self._run_id)) is not None:
             self._tree = tree
             await self._end_all(process, tree)
+        return await self._note_exit(process)
+
+    async def _note_exit(self, process: Group) -> int | None:
+        """Return the exit code of a process that has exited, and record the end of the run."""
         code = await process.wait()
         self.ended = self._clock.now()
         return code

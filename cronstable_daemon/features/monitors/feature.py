@@ -59,6 +59,7 @@ class MonitorsFeature(Feature):
         self._stuck_runs = StuckRuns(
             loaded=core.loaded_config,
             cluster_runs=view.shared_runs,
+            replica=view.replica,
             admissions=core.admission_controller,
             alerts=core.alert_sender,
             clock=core.clock,

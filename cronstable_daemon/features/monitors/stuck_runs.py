@@ -7,7 +7,7 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.cluster_runs import JobRuns
+from cronstable.model.cluster_runs import MIN_STUCK_SECONDS, JobRuns
 from cronstable.model.decision import OVERLAP_SKIPS, DecisionRecord, Reason
 from cronstable.model.job import Job
 from cronstable.model.log_fields import about_run
@@ -18,6 +18,7 @@ from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.journal.observer import RunObserver
 from cronstable_daemon.engine.reporting.alerts import AlertSender
+from cronstable_daemon.features.cluster_view.runs.replica import Replica
 
 JOBS_KEPT: Final = 10_000
 CHECK_DELAY: Final[Seconds] = 0.5
@@ -30,6 +31,7 @@ class StuckRuns(RunObserver):
 
     _loaded: LoadedConfig
     _cluster_runs: ClusterRuns
+    _replica: Replica
     _admissions: AdmissionController
     _alerts: AlertSender
     _clock: Clock
@@ -72,7 +74,15 @@ class StuckRuns(RunObserver):
             requested = sorted(self._requested)
             self._requested.clear()
             for job in filter(None, map(self._loaded.jobs.get, requested)):
-                self._check(job)
+                if self._may_be_stuck(job):
+                    self._check(job)
+
+    def _may_be_stuck(self, job: Job) -> bool:
+        """Return False if the job has only young runs. Merging the history of each job would slow down a burst."""
+        self._replica.copy_own_running()
+        latest_start = self._clock.now().wall - MIN_STUCK_SECONDS / 2  # The margin is for clocks that differ.
+        runs = (run for _, run in self._replica.table.list_running(job.name))
+        return any(run.stuck_since is not None or run.started_at <= latest_start for run in runs)
 
     def _check(self, job: Job) -> None:
         runs = self._cluster_runs.get_job(job)
