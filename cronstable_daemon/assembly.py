@@ -41,6 +41,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         retries=repairs.repairs,
         dates=repairs.dates,
         cron=cron_lines.ends,
+        cron_starts=cron_lines.starts,
     )
     daemon = Daemon(deps, parts, features, list_phases(parts, join_phases(features)))
     parts.observers.subscribe(*list_observers(parts, features))

@@ -75,8 +75,12 @@ _CONFIG_TEXTS: Final[Mapping[str, tuple[str, str]]] = {
         "Node {node} can use only a part of its configuration. The other jobs run.\n{detail}",
     ),
     ReloadCause.ALSO_IN_CRON: (
-        "jobs run twice on node {node}",
-        "Both cron and the daemon start jobs of node {node}:\n{detail}",
+        "jobs can run twice on node {node}",
+        "Both cron and the daemon have jobs of node {node}:\n{detail}",
+    ),
+    ReloadCause.CRONTAB_CHANGED: (
+        "a moved crontab has changed on node {node}",
+        "The jobs of a crontab on node {node} have moved to cronstable, and do not follow that crontab:\n{detail}",
     ),
 }
 """The texts of a ``reload_failure`` with such a cause."""

@@ -17,12 +17,14 @@ class ReloadCause(StrEnum):
     NOT_STARTED = "not-started"
     PARTLY_USABLE = "partly-usable"
     ALSO_IN_CRON = "also-in-cron"
+    CRONTAB_CHANGED = "crontab-changed"
 
 
 BEGINNINGS: Final[Mapping[str, str]] = {
     ReloadCause.NOT_STARTED: "the daemon does not start: ",
     ReloadCause.PARTLY_USABLE: "only a part of the configuration can be used: ",
     ReloadCause.ALSO_IN_CRON: "cron runs imported jobs too: ",
+    ReloadCause.CRONTAB_CHANGED: "a moved crontab has changed: ",
 }
 """The words before the errors, for a reader who sees only the text."""
 

@@ -183,6 +183,8 @@ IN_CHANGE: Final = "no node could start it during a rolling edit or restart"
 """The detail of a miss that an orderly change of a gossip cluster has caused."""
 NOT_LOADED: Final = "the job was not loaded, because its file had errors"
 """The detail of a downtime of one job, under ``--keep-going``."""
+IN_CRON: Final = "in-cron"
+"""The cause of a ``not-admitted`` time that cron has run. Nodes of 2.10 would ask to repair a skip for a new reason."""
 _SAID_BY_DETAIL: Final = frozenset(
     {
         Reason.WAITING,

@@ -1,6 +1,6 @@
 """Everything that the engine asks of the features. They are built on the engine, so it cannot import them."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
 from cronstable.model.account import Series
@@ -103,6 +103,13 @@ class CronAdviser(Protocol):
         """Return the time up to which cron may have run the job's line, or 0."""
 
 
+class CronStartAdviser(Protocol):
+    """Knows the lines that this machine's cron starts."""
+
+    async def find_skips(self, due: Iterable[tuple[Job, EpochSeconds]]) -> Mapping[tuple[str, EpochSeconds], Decision]:
+        """Return the skip of each occurrence that cron starts, by its job's name and its time."""
+
+
 class StreamAdviser(Protocol):
     """Knows the runs that cannot write to the daemon's stdout or stderr."""
 
@@ -123,6 +130,7 @@ class Advisers:
         retries: RetryAdviser,
         dates: DateAdviser,
         cron: CronAdviser,
+        cron_starts: CronStartAdviser,
         streams: StreamAdviser,
     ) -> None:
         """Connect the features. Call this once, before the daemon starts."""
@@ -133,4 +141,5 @@ class Advisers:
         self.retries = retries
         self.dates = dates
         self.cron = cron
+        self.cron_starts = cron_starts
         self.streams = streams

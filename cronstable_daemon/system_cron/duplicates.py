@@ -35,6 +35,11 @@ class Duplicate(Struct, frozen=True):
     crontab: str
     number: int
 
+    @property
+    def key(self) -> str:
+        """Identifies the duplicate within its crontab."""
+        return self.job.name
+
 
 def may_be_imported(job: Job) -> bool:
     """Return False for a job that the import cannot have written. This is quick, and rules out most."""
@@ -109,7 +114,7 @@ def _list_crontabs(job: Job, read_headings: Callable[[str], list[tuple[int, str]
     if not above:
         return []
     path = above[-1]
-    if os.path.isabs(path) and (_is_system(path) or find_owner(path)):
+    if os.path.isabs(path) and (is_system(path) or find_owner(path)):
         return [path]
     # The import has read a copy, as from `crontab -l`.
     user = job.options.user
@@ -129,7 +134,8 @@ def _read_headings(file: str) -> list[tuple[int, str]]:
     return headings
 
 
-def _is_system(path: str) -> bool:
+def is_system(path: str) -> bool:
+    """Return True for a crontab with a user column."""
     return path == "/etc/crontab" or os.path.dirname(path) == "/etc/cron.d"
 
 
@@ -199,7 +205,7 @@ def _read_lines(path: str, texts: dict[int, str]) -> Iterator[tuple[int, CronLin
     """Yield each line with its number, as each cron would read it."""
     numbers = list(texts)
     for text in {"".join(translate(cron, line.removeprefix(MARK)) + "\n" for line in texts.values()) for cron in Cron}:
-        reader = CrontabReader(lambda *_: None, system=_is_system(path), path="", offline=True)
+        reader = CrontabReader(lambda *_: None, system=is_system(path), path="", offline=True)
         for line in reader.parse(text):
             yield numbers[line.number - 1], line
 

@@ -160,19 +160,23 @@ class Machine(Struct, frozen=True, dict=True):
     def list_crontabs(self) -> Iterator[Crontab]:
         """Yield all crontabs. Raise ``OSError`` if a folder cannot be read."""
         for path, spool in self.list_paths():
-            cron = self.choose_cron(spool)
-            owner = None if spool is None else os.path.basename(path)
-            lines: Sequence[str] = ()
-            try:
-                lines = self.read_lines(path)
-                doubt = self._check_file(path, cron, owner)
-            except PermissionError:
-                raise
-            except OSError as error:
-                doubt = Doubt(Reason.UNREADABLE, error.strerror)
-                if error.errno == errno.EFBIG:
-                    doubt = Doubt(Reason.OVER_LIMIT, f"{MAX_CRONTAB_BYTES >> 20} MiB")
-            yield Crontab(path, lines, cron, is_system=owner is None, owner=owner, is_live=True, doubt=doubt)
+            yield self.read_crontab(path, spool, asks_packages=True)
+
+    def read_crontab(self, path: str, spool: Cron | None, *, asks_packages: bool) -> Crontab:
+        """Return a file of ``list_paths``. With ``asks_packages``, the file of a package gets a doubt."""
+        cron = self.choose_cron(spool)
+        owner = None if spool is None else os.path.basename(path)
+        lines: Sequence[str] = ()
+        try:
+            lines = self.read_lines(path)
+            doubt = self._check_file(path, cron, owner, asks_packages)
+        except PermissionError:
+            raise
+        except OSError as error:
+            doubt = Doubt(Reason.UNREADABLE, error.strerror)
+            if error.errno == errno.EFBIG:
+                doubt = Doubt(Reason.OVER_LIMIT, f"{MAX_CRONTAB_BYTES >> 20} MiB")
+        return Crontab(path, lines, cron, is_system=owner is None, owner=owner, is_live=True, doubt=doubt)
 
     def list_paths(self) -> Iterator[tuple[str, Cron | None]]:
         """Yield the path of each crontab. That of a user comes with the cron in whose usual folder it is."""
@@ -202,7 +206,7 @@ class Machine(Struct, frozen=True, dict=True):
             return Cron.BUSYBOX  # Other small systems have this folder too, and no other cron reads it there.
         return self.cron
 
-    def _check_file(self, path: str, cron: Cron, owner: str | None) -> Doubt | None:
+    def _check_file(self, path: str, cron: Cron, owner: str | None, asks_packages: bool) -> Doubt | None:
         file, folder = self.root + path, os.path.dirname(path)
         if not os.path.realpath(file).isprintable() or not path.isprintable():
             return Doubt(Reason.ODD_NAME)  # A line break would end a comment of the output.
@@ -210,7 +214,7 @@ class Machine(Struct, frozen=True, dict=True):
             return Doubt(Reason.OTHER_CRON)
         if cause := _explain_skipped(file, cron, owner):
             return Doubt(Reason.SKIPPED_FILE, cause)
-        if folder == "/etc/cron.d" and _is_packaged(file):
+        if asks_packages and folder == "/etc/cron.d" and _is_packaged(file):
             return Doubt(Reason.PACKAGE)
         if cron is not Cron.DEBIAN and os.path.islink(file):
             return Doubt(Reason.LINK)

@@ -1,17 +1,16 @@
 """Writes and reads the lines that the switch adds to a crontab. The rules are pure."""
 
-import hashlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cronstable.model.printable import escape_line
-from cronstable_daemon.system_cron.marks import MARK, SPACER, encode_lines
+from cronstable_daemon.system_cron.marks import MARK, SPACER, hash_content, hash_line
 from cronstable_daemon.system_cron.syntax import Kind, classify, count_bytes, get_variable_name
 
 NOTE: Final = "# [cronstable] "
 """Begins each line of the comment."""
-_CHECKSUMS: Final = f"{NOTE}Checksum of their variables:"
-_CHECKSUM_DIGITS: Final = 8
+_CHECKSUMS: Final = f"{NOTE}Checksums of their variables:"
+_CHECKSUM_DIGITS: Final = 6
 _SPACER_DISTANCE: Final = 24_000
 """The bytes of comments between two spacers. cronie allows 32,768, which leaves room for the owner's own comments."""
 
@@ -21,16 +20,15 @@ def add_note(lines: Sequence[str], place: str) -> list[str]:
 
     The note is not at the top, where Debian's ``crontab`` looks for its own header.
     """
-    in_force = list_variables(lines)
-    if not in_force:
+    checksums = hash_marked_lines(lines)
+    if not checksums:
         return list(lines)
-    checksums = dict.fromkeys(map(hash_variables, in_force.values()))
     note = [
         f"{NOTE}The marked lines below now run as jobs of cronstable, from {escape_line(place)}",
         f"{NOTE}Editing them or their variables here has no effect. `cronstable status` shows the jobs.",
-        " ".join([_CHECKSUMS, *checksums]),
+        " ".join([_CHECKSUMS, *checksums.values()]),
     ]
-    first = min(in_force) - 1
+    first = min(checksums) - 1
     return [*lines[:first], *note, *lines[first:]]
 
 
@@ -59,16 +57,19 @@ def read_checksums(lines: Sequence[str]) -> set[str]:
     return {word for line in lines if line.startswith(_CHECKSUMS) for word in line.removeprefix(_CHECKSUMS).split()}
 
 
-def list_variables(lines: Sequence[str]) -> dict[int, Mapping[str, str]]:
-    """Return the variables that are set above each marked line, by the number of that line."""
-    variables: Mapping[str, str] = {}
-    in_force = {}
+def hash_marked_lines(lines: Sequence[str]) -> dict[int, str]:
+    """Return by number a checksum of each marked line together with the variables that are set above it."""
+    variables: dict[str, str] = {}
+    of_variables = None
+    checksums = {}
     for number, line in enumerate(lines, start=1):
         if line.startswith(MARK):
-            in_force[number] = variables
+            of_variables = of_variables or hash_content(sorted(f"{name}={value}" for name, value in variables.items()))
+            checksums[number] = hash_line(f"{line} {of_variables}")[:_CHECKSUM_DIGITS]
         elif line != SPACER and classify(line) is Kind.VARIABLE:
-            variables = {**variables, get_variable_name(line): read_value(line)}
-    return in_force
+            variables[get_variable_name(line)] = read_value(line)
+            of_variables = None
+    return checksums
 
 
 def read_value(line: str) -> str:
@@ -76,9 +77,3 @@ def read_value(line: str) -> str:
     value = line.partition("=")[2].strip(" \t")
     is_quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "\"'"
     return value[1:-1] if is_quoted else value
-
-
-def hash_variables(variables: Mapping[str, str]) -> str:
-    """Return a checksum that does not depend on the order of the variables."""
-    pairs = sorted(f"{name}={value}" for name, value in variables.items())
-    return hashlib.sha256(encode_lines(pairs)).hexdigest()[:_CHECKSUM_DIGITS]

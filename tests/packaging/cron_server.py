@@ -158,6 +158,15 @@ HERE_DOCUMENT = re.compile(
 )
 """The form in which the import gives a command the text after its ``%``. An empty text needs no variable."""
 INPUT = b"INPUT_FROM_CRONTAB="
+ASK = b"""\
+import time
+from cronstable_daemon.cli.loading import load_once
+from cronstable_daemon.system_cron import duplicates, machine, starts
+here = machine.Machine()
+active = duplicates.find_duplicates(load_once("/etc/cronstable.d").config.jobs, here, here.host)
+now = time.time()
+print(*(each.job.options.user for each in starts.select_started(active, here, int(now) // 60 * 60 + 120, now)))
+"""
 
 
 @dataclass(frozen=True, order=True)
@@ -225,6 +234,16 @@ class Server:
         )
         self._locate(self._choose_path(TICK)).unlink()
         return [run for run in self._collect_runs() if run.user != TICK.user]
+
+    def list_left_to_cron(self, *, is_running):
+        """Return the users whose imported jobs the daemon would leave to cron, a minute from now."""
+        if is_running:
+            self._shell.run(f"start_cron {self._cron.command}")
+        self._write("/run/ask.py", ASK)
+        users = self._shell.run("$BIN/python /run/ask.py").split()
+        if is_running:
+            self._shell.run("stop_cron")
+        return users
 
     def run_daemon(self):
         """Return the runs of all imported jobs. Those of each minute become ``@reboot``, so that nothing waits."""

@@ -108,6 +108,20 @@ def test_each_schedule_is_due_at_the_same_times_or_stays(tmp_path, cron):
     assert set(PLAIN_SCHEDULES) <= {schedules[user] for user, _ in runs if user in due}
 
 
+@pytest.mark.parametrize(
+    "cron",
+    [DEBIAN, *(pytest.param(each, marks=pytest.mark.release) for each in (BUSYBOX, CRONIE))],
+    ids=lambda cron: cron.name,
+)
+def test_a_line_is_left_only_to_a_running_cron(tmp_path, cron):
+    crontabs = [Crontab("ann", False, b"* * * * * /run/show\n"), Crontab("bob", False, b"@reboot /run/show\n")]
+    with open_server(tmp_path, cron, crontabs) as server:
+        server.leave_cron()
+        server.return_to_cron()
+        assert server.list_left_to_cron(is_running=True) == ["ann"]
+        assert server.list_left_to_cron(is_running=False) == []
+
+
 def compare_runs(crontabs, switched, before, stayed, moved):
     """Yield a text for each user whose runs after the switch, by cron and the daemon together, are not those before."""
     lost, new = Counter(before) - Counter(stayed + moved), Counter(stayed + moved) - Counter(before)

@@ -102,8 +102,8 @@ class HealthChange:
     So can a ``job_set_difference`` and its end if they have ``stops_jobs``: they are about jobs that do not run.
     The name of an end has the suffix ``_recovery``.
 
-    The ``cause`` of a ``reload_failure`` is ``not-started``, ``partly-usable`` or ``also-in-cron``. It is empty if the
-    node only keeps its old configuration.
+    The ``cause`` of a ``reload_failure`` is ``not-started``, ``partly-usable``, ``also-in-cron`` or
+    ``crontab-changed``. It is empty if the node only keeps its old configuration.
     """
 
     event: HealthEvent

@@ -9,9 +9,8 @@ from msgspec.structs import replace
 
 from cronstable.config.crontabs.reader import CronLine
 from cronstable.config.validation.accounts import find_account
-from cronstable_daemon.cli.crontab_import import accounts
 from cronstable_daemon.cli.crontab_import.report import Reporter
-from cronstable_daemon.system_cron import crons
+from cronstable_daemon.system_cron import accounts, crons
 from cronstable_daemon.system_cron.crons import Cron, Setup
 from cronstable_daemon.system_cron.entries import Entry, check_whole_file, read_entries
 from cronstable_daemon.system_cron.jobs import Conversion, ImportedJob, build_job

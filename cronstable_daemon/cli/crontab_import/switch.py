@@ -20,6 +20,7 @@ from cronstable_daemon.cli.loading import load_once, print_findings
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
 from cronstable_daemon.cli.service_user import explain_refused_users, find_service_user
 from cronstable_daemon.system_cron import marks, notes, syntax
+from cronstable_daemon.system_cron.changes import ChangeKind, find_changes
 from cronstable_daemon.system_cron.crons import Cron
 from cronstable_daemon.system_cron.duplicates import find_duplicates
 from cronstable_daemon.system_cron.machine import Machine
@@ -70,10 +71,13 @@ def from_cron_command(context: click.Context, path: str) -> None:
     if problems:
         _refuse(problems)
     edits = list(_plan_edits(machine, crontabs, leaving, jobs))
+    changes = find_changes(jobs, machine, machine.host)
     try:
         apply_edits(edits)
     except OSError as error:
         _refuse([f"{error.filename} cannot be replaced: {error.strerror}"])
+    for crontab in sorted({each.crontab for each in changes if each.kind is ChangeKind.VARIABLE}):
+        say(f"warning: a variable of {crontab} has changed; its jobs keep their own, and the warning about that ends")
     count = sum(map(len, leaving.values()))
     if count:
         click.echo(

@@ -189,6 +189,12 @@ class ReportSender(RunObserver):
         elif self.is_selected(event, stops_jobs=stops_jobs):
             self._submit(message, config.shared_reporters, "")
 
+    def announce_to_owner(self, message: HealthChange, mailto: Json) -> None:
+        """Queue a node's event for a section of ``mailto``, unless ``announce`` sends the event there."""
+        goes_to_alert = not self._is_listed(message.event)
+        if not (goes_to_alert and mailto == self._loaded.config.shared_reporters.get("mailto")):
+            self._submit(message, {"mailto": mailto}, "")
+
     def is_selected(self, event: str, *, stops_jobs: bool = False) -> bool:
         """Return True if the event is sent. Failed reloads and stopped jobs go to ``notify``, or else to the alert."""
         if self._is_listed(event):

@@ -14,6 +14,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds, time_until_next_tick
 from cronstable.model.decision import SILENT_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.dispatcher import Dispatcher
 from cronstable_daemon.engine.gate.gate import Gate
@@ -47,6 +48,7 @@ class Scheduler:
     _cluster: ClusterManager
     _scopes: JobScopes
     _due: DueQueue
+    _advisers: Advisers
     _late_gaps: LateGapCollector
     _stop_recorder: StopRecorder
     _early: EarlyStarts
@@ -102,11 +104,15 @@ class Scheduler:
     async def _start_all(self, due: Sequence[DueOccurrence]) -> list[DueOccurrence]:
         """Start simultaneous occurrences. Return those that a stale view of the election has deferred."""
         deferred = []
+        in_cron = await self._ask_about_cron(due)
         since = self._clock.now().boot
         try:
             for i, occurrence in enumerate(due, start=1):
-                decision = self.start(occurrence.job, occurrence.scheduled_at, is_last_try=False)
-                if decision.reason is Reason.STALE_VIEW:
+                job, at = occurrence.job, occurrence.scheduled_at
+                # This comes before the gate, because a pause or a wait could leave the time to repair.
+                if in_cron and (skip := in_cron.get((job.name, at))):
+                    self._recorder.record(job, at, skip)
+                elif self.start(job, at, is_last_try=False).reason is Reason.STALE_VIEW:
                     deferred.append(occurrence)
                 # Yield after the last start too, so that those runs spawn before the hold ends.
                 if i % LAUNCH_BATCH_SIZE == 0 or i == len(due):
@@ -118,6 +124,15 @@ class Scheduler:
         finally:
             self._deferred_ends.release(self)
         return deferred
+
+    async def _ask_about_cron(self, due: Sequence[DueOccurrence]) -> Mapping[tuple[str, EpochSeconds], Decision]:
+        try:
+            return await self._advisers.cron_starts.find_skips((each.job, each.scheduled_at) for each in due)
+        except anyio.get_cancelled_exc_class():
+            # The daemon is stopping. These times then belong to the downtime of the next one.
+            for occurrence in due:
+                self._due.unmark(occurrence.job.name, occurrence.scheduled_at)
+            raise
 
     def start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
         """Make the attempt for a due occurrence."""

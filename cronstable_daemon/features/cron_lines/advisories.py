@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from cronstable.config.problems import MachineProblem
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Job, Json
+from cronstable_daemon.features.cron_lines.changes import describe_group, group_changes, select_lasting
 from cronstable_daemon.features.cron_lines.duplicates import (
     describe_crontab,
     describe_failure,
@@ -12,6 +13,7 @@ from cronstable_daemon.features.cron_lines.duplicates import (
     group_by_crontab,
     select_jobs,
 )
+from cronstable_daemon.system_cron.changes import find_changes
 from cronstable_daemon.system_cron.duplicates import find_duplicates
 from cronstable_daemon.system_cron.machine import Machine
 
@@ -22,9 +24,13 @@ def list_advisories(jobs: Sequence[Job], cluster: Mapping[str, Json]) -> Iterato
     node = str(cluster.get("nodeName", machine.host))
     try:
         duplicates = find_duplicates(select_jobs(jobs, node), machine, machine.host)
+        changes = find_changes(jobs, machine, machine.host)
     except Exception as error:  # noqa: BLE001 - users write the crontabs, and a validator that raises refuses the start
         yield Problem((), describe_failure(error), Severity.ADVISORY)
         return
-    for lines in group_by_crontab(duplicates).values():
-        message, hint = describe_crontab(lines), describe_remedy(lines)
+    elects = bool(cluster.get("electLeader"))
+    groups = group_by_crontab(duplicates).values()
+    texts = [(describe_crontab(lines, elects=elects), describe_remedy(lines)) for lines in groups]
+    texts += map(describe_group, group_changes(select_lasting(changes)))
+    for message, hint in texts:
         yield MachineProblem((), message, Severity.ADVISORY, hint=hint, subject="the crontabs of this machine")

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from cronstable.model.job import Job
+from cronstable.model.job import Job, is_every_node
 from cronstable.model.printable import escape_line, format_count, format_names
 from cronstable_daemon.system_cron.duplicates import Duplicate, may_be_imported
 
@@ -26,11 +26,23 @@ def group_by_crontab(duplicates: Iterable[Duplicate]) -> dict[str, list[Duplicat
     return groups
 
 
-def describe_crontab(lines: Sequence[Duplicate]) -> str:
+def can_skip(job: Job, *, elects: bool) -> bool:
+    """Return True if the daemon leaves the job's times to an active line."""
+    fails_over = elects and not is_every_node(job)
+    return "host" in job.options.imported_from and job.schedule.timed and not fails_over
+
+
+def describe_crontab(lines: Sequence[Duplicate], *, elects: bool) -> str:
     """Describe the duplicates of one crontab. The text is true before the switch from cron too."""
     named = format_names([f"line {each.number} (job {each.job.name})" for each in lines], NAMED_LINES)
-    effect = "that job runs" if len(lines) == 1 else "those jobs run"
-    return escape_line(f"cron runs {named} of {lines[0].crontab}, so {effect} twice while the daemon runs")
+    jobs = "that job" if len(lines) == 1 else "those jobs"
+    doubled = list(dict.fromkeys(each.job.name for each in lines if not can_skip(each.job, elects=elects)))
+    if not doubled:
+        effect = f"the daemon skips the times that cron certainly takes, and {jobs} can run twice at any other"
+    else:
+        subject = jobs if len(doubled) == len(lines) else format_names(doubled, NAMED_LINES)
+        effect = f"{subject} {'runs' if len(doubled) == 1 else 'run'} twice while the daemon runs"
+    return escape_line(f"cron runs {named} of {lines[0].crontab}, so {effect}")
 
 
 def describe_remedy(lines: Sequence[Duplicate]) -> str:
@@ -41,9 +53,9 @@ def describe_remedy(lines: Sequence[Duplicate]) -> str:
     return f"remove {line} from cron{command} and from any deployment that writes the crontab, or else remove {job}"
 
 
-def describe_all(duplicates: Sequence[Duplicate], separator: str) -> str:
+def describe_all(duplicates: Sequence[Duplicate], separator: str, *, elects: bool) -> str:
     """Describe the duplicates of several crontabs, and end with the remedy."""
-    parts = [describe_crontab(lines) for lines in group_by_crontab(duplicates).values()]
+    parts = [describe_crontab(lines, elects=elects) for lines in group_by_crontab(duplicates).values()]
     if rest := parts[NAMED_CRONTABS:]:
         parts[NAMED_CRONTABS:] = [f"`cronstable --validate-config` names {format_count(len(rest), 'more crontab')}"]
     return separator.join([*parts, describe_remedy(duplicates)])

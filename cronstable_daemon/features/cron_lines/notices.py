@@ -1,12 +1,11 @@
 """Remembers what the messages have told, and limits their number."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Set
 from typing import Final
 
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
-from cronstable_daemon.system_cron.duplicates import Duplicate
 
 DAY: Final[Seconds] = 86_400.0
 DAILY_MESSAGES: Final = 3
@@ -14,25 +13,27 @@ DAILY_MESSAGES: Final = 3
 
 
 class Notice(Struct, frozen=True):
-    """The ``jobs`` of one crontab that a message has named, and the Unix times of the messages. This is stored."""
+    """What the messages have told of one crontab, and their Unix times. This is stored.
+
+    ``jobs`` has the name of each job whose line is active, and the ``key`` of each change.
+    """
 
     jobs: frozenset[str] = frozenset()
     sent_at: tuple[float, ...] = ()
 
-    def keep_current(self, lines: Sequence[Duplicate], now: float) -> Notice:
-        """Return the notice without the jobs whose lines are gone, and without the times before the last day."""
-        jobs = self.jobs.intersection(each.job.name for each in lines)
-        return Notice(jobs, tuple(at for at in self.sent_at if abs(now - at) < DAY))
+    def keep_current(self, keys: Set[str], now: float) -> Notice:
+        """Return the notice without the findings that are gone, and without the times before the last day."""
+        return Notice(self.jobs.intersection(keys), tuple(at for at in self.sent_at if abs(now - at) < DAY))
 
-    def select_news(self, lines: Sequence[Duplicate]) -> list[Duplicate]:
-        """Return the lines that need a message. At the limit, they wait."""
+    def select_news(self, keys: Set[str]) -> Set[str]:
+        """Return the findings that need a message. At the limit, they wait."""
         if len(self.sent_at) >= DAILY_MESSAGES:
-            return []
-        return [each for each in lines if each.job.name not in self.jobs]
+            return set()
+        return keys - self.jobs
 
-    def add_message(self, lines: Sequence[Duplicate], now: float) -> Notice:
-        """Return the notice after a message about these lines."""
-        return Notice(self.jobs.union(each.job.name for each in lines), (*self.sent_at, now))
+    def add_message(self, keys: Set[str], now: float) -> Notice:
+        """Return the notice after a message about these findings."""
+        return Notice(self.jobs.union(keys), (*self.sent_at, now))
 
 
 class Notices(Struct, frozen=True):

@@ -47,7 +47,7 @@ class SlaFactReader:
         if not added_at or self._is_per_node(job):
             added_at = max(added_at, min(watched_since, sla_times.find_first_time(runs)))
         floor = max(known_since, find_return(versions))
-        success = self._limit(max(floor, runs.last_success or added_at), now)
+        success = self._limit(max(floor, runs.last_success or added_at, sla_times.find_last_in_cron(runs)), now)
         owed_after = max(floor, added_at, sla_times.find_schedule_start(versions), sla_times.find_last_start(runs))
         due = sla_times.find_due(job.schedule, pauses, self._limit(owed_after, now), now)
         return SlaFacts(

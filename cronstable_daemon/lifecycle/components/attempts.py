@@ -134,6 +134,7 @@ def build_schedule(parts: Components) -> None:
         claims=parts.claim_log_client,
         cluster=parts.cluster_manager,
         due=parts.due_queue,
+        advisers=parts.advisers,
         late_gaps=parts.late_gap_collector,
         stop_recorder=parts.stop_recorder,
         early=parts.early_starts,

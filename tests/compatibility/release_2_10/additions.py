@@ -39,7 +39,11 @@ RELOADS = {"events": ["reload_failure"], **REPORT}
 
 def keep_lines_in_cron():
     """Return a patch under which cron still has the line of each imported job."""
-    return patch.object(watch, "find_duplicates", lambda jobs, *_: [Duplicate(job, CRONTAB, 4) for job in jobs])
+    return patch.multiple(
+        watch,
+        find_duplicates=lambda jobs, *_: [Duplicate(job, CRONTAB, 4) for job in jobs],
+        find_changes=lambda *_: [],
+    )
 
 
 async def join(fleet):

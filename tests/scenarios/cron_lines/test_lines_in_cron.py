@@ -46,6 +46,7 @@ class Cron:
 def cron(monkeypatch):
     cron = Cron()
     monkeypatch.setattr(watch, "find_duplicates", cron.find_duplicates)
+    monkeypatch.setattr(watch, "find_changes", lambda *_: [])
     return cron
 
 
@@ -72,10 +73,11 @@ async def test_a_line_that_comes_back_is_told_once_and_leaves_the_node_healthy(c
         assert await type_in(node, "health --strict") == (0, "ready\n")
         assert "cron runs" not in (await type_in(node, "why pay")).text
         await anyio.sleep(120)
-        assert [template_variables(each)["subject"] for each in site.messages] == ["jobs run twice on node a"]
+        assert [template_variables(each)["subject"] for each in site.messages] == ["jobs can run twice on node a"]
         (text,) = await take(site, 0)
         assert text.splitlines()[1:] == [
-            f"cron runs line 4 (job pay) of {ANN}, so that job runs twice while the daemon runs",
+            f"cron runs line 4 (job pay) of {ANN}, so the daemon skips the times that cron certainly takes, "
+            "and that job can run twice at any other",
             "remove the line from cron (`cronstable switch from-cron`) and from any deployment that writes the "
             "crontab, or else remove the job",
         ]

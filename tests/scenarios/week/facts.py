@@ -175,12 +175,13 @@ async def measured(job):
 @fact(
     "that a cron line was told",
     schedule="0 3 1 * *",
-    importedFrom={"host": "a", "crontab": "/etc/cron.d/pay", "crontabChecksum": "0" * 16, "lineChecksum": "0" * 16},
+    importedFrom={"host": "a", "crontab": "/etc/cron.d/pay", "lineChecksum": "0" * 16},
     sections={"notify": {"events": ["reload_failure"], **REPORT}},
 )
 async def also_in_cron(job):
     def count_messages():
-        return [template_variables(each).get("subject") for each in job.site.messages].count("jobs run twice on node a")
+        subjects = [template_variables(each).get("subject") for each in job.site.messages]
+        return subjects.count("jobs can run twice on node a")
 
     await job.wait_until(EVENT - 1)
     assert count_messages() == 1

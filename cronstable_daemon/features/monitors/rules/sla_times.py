@@ -7,7 +7,7 @@ from itertools import pairwise
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
-from cronstable.model.decision import Reason
+from cronstable.model.decision import IN_CRON, Reason
 from cronstable.model.runs import Outcome, RunRecord, is_skipped_start
 from cronstable_daemon.engine.gate.rules.pauses import PauseInterval
 from cronstable_daemon.engine.state.rules.versions import JobVersion
@@ -80,9 +80,14 @@ def find_last_start(runs: JobRuns) -> float:
     for row in list_rows(runs):
         if not is_skipped_start(row):
             times.append(row.started_at or row.key.scheduled_at or 0)
-        elif row.skip_reason in _EXCUSES:
+        elif row.skip_reason in _EXCUSES or row.skip_cause == IN_CRON:
             times.append(row.skipped_until or row.key.scheduled_at or 0)
     return max(times, default=0)
+
+
+def find_last_in_cron(runs: JobRuns) -> float:
+    """Return the last time that was left to cron, or 0. Its result is unknown, so it ends the wait for a success."""
+    return max((row.finished_at for row in list_rows(runs) if row.skip_cause == IN_CRON), default=0)
 
 
 def find_first_time(runs: JobRuns) -> float:
