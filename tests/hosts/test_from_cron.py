@@ -57,7 +57,7 @@ def test_the_role_takes_over_servers_that_have_left_cron(lab):
 
     a, b = site.nodes
     replace_server(site, a, spare)
-    assert "node-a.ann.invoices" in spare.sh("cronstable status")
+    assert "node-a.cron.d-shop.invoices" in spare.sh("cronstable status")
     assert "2 of 2 nodes up" in spare.sh("cronstable status")
 
     site.type_in(NODES["Retire a server"][0] + NODES["Go back to cron"][0], on=b)

@@ -255,7 +255,6 @@ def test_servers_are_added_replaced_retired_and_taken_back_to_cron(database, boo
     shell.run(f"rm {site}/web1.etc-crontab.yaml; sed -i '/name: web1.ann.worker/,/lineChecksum/d' {site}/web1.ann.yaml")
     deploy(shell, [web2])
     wait_for_runs("invoices web2 ann Asia/Tokyo")
-    print(web2.run("cronstable status || true; cronstable audit || true"))
 
     web2.run("systemctl disable", last)
     web4.run(last)
