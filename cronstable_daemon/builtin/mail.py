@@ -391,8 +391,7 @@ class Mail:
         if not isinstance(processes, UserProcesses):
             return await processes.run(argv, env=env, timeout=SMTP_TIMEOUT)
         owner = report.job.options
-        has_run_here = report.record.node == report.node and report.record.started_at is not None
-        if self._settings.is_away and owner.user is not None and not has_run_here:
+        if self._settings.is_away and owner.user is not None and not _has_run_here(report):
             # The account here may be a stranger's, whose ~/.msmtprc would decide where the mail goes.
             return await processes.run_as(None, argv, env=env, timeout=SMTP_TIMEOUT)
         try:
@@ -448,6 +447,13 @@ class Mail:
         reason = "; ".join([*self._refusals, *texts.values(), *["the other recipients got the mail"] * is_partial])
         is_deferred = bool(rest._recipients)
         return NotDelivered(reason, retry=is_deferred, partial=is_partial, rest=rest if is_deferred else None)
+
+
+def _has_run_here(report: Report) -> bool:
+    """Return True if the report's run took place on the sending node."""
+    if not report.job.options.runs_on(report.node):
+        return False  # The sample of `test-alert` names this node for every job.
+    return report.record.node == report.node and report.record.started_at is not None
 
 
 def _is_temporary(end: ProcessEnd) -> bool:

@@ -129,9 +129,10 @@ async def test_only_the_jobs_own_server_sends_to_a_name(host, program, raw, node
     )
 
 
-async def test_a_job_that_has_failed_over_sends_as_its_user_there(host, program):
-    report = make_failure(user=OTHER.pw_name, raw=OF_WEB1)
+@pytest.mark.parametrize(("keys", "sender"), [({}, OTHER.pw_name), ({"onNodes": ["web1"]}, "root")])
+async def test_only_a_job_that_has_failed_over_sends_as_its_user_there(host, program, keys, sender):
+    report = make_failure(user=OTHER.pw_name, raw=OF_WEB1 | keys)
     report = replace(report, record=replace(report.record, node="web2"), node="web2", host="web2")
     await mailto.make(mail.parse_mailto({"to": "ann", "smtpHost": str(program)}), host).send(report)
     process, _, to = read_seen(program)[:3]
-    assert (process.split()[0], to) == (OTHER.pw_name, "To: root")
+    assert (process.split()[0], to) == (sender, "To: root")

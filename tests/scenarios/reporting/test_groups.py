@@ -74,7 +74,7 @@ def make_site(setup, *jobs, **keys):
             if name == "apprise":
                 return ChatAndPager(self, name)
             if name == "mailto":
-                return OwnerMail(Room(self, name))
+                return OwnerMail(Room(self, name), Room(self, name))
             return Room(self, settings.url.value.rpartition("/")[2] if name == "webhook" else name)
 
     def script(process):
