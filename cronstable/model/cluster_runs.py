@@ -125,6 +125,8 @@ class Member:
     ``waiting``: the attempts that admission rules hold back there, by job, oldest first. ``pools``: the pools that it
     sees in use, without their counters. ``retries``: its pending retries, by job. All three are empty for this node,
     and for a node that is not up.
+    ``gives_way``: it cannot run a job, and leads only if no other node can. ``never_leads``: it has ``neverLead``.
+    ``is_unheard``: it is silent, but this node could not read the store during a part of that silence.
     """
 
     name: str
@@ -136,6 +138,9 @@ class Member:
     pools: Mapping[str, PoolUse] = field(default_factory=dict, hash=False)
     retries: Mapping[str, PendingRetry] = field(default_factory=dict, hash=False, repr=False)
     drained: bool = field(default=False, repr=False)
+    gives_way: bool = field(default=False, repr=False)
+    never_leads: bool = field(default=False, repr=False)
+    is_unheard: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

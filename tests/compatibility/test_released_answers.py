@@ -13,9 +13,11 @@ from tests.compatibility.answers import play
 from tests.compatibility.replay import list_releases
 from tests.conftest import LAST_RELEASE
 
-ADDED = ()
+ADDED = ("troubles", "next_after_pause")
 """The fields that were added since the last release."""
 CHANGED = {
+    # A resume counts only the jobs that were paused.
+    "/resume 200 count": "1",
     # The end of stdout is kept by default.
     "/jobs/fails/logs/page 200 hint": "null",
     "/jobs/fails/logs/search?text=caf 200 hint": "null",

@@ -138,10 +138,13 @@ class CancelRun:
     """A command to end a job's active runs, waiting retry and waiting attempts. They are neither reported nor retried.
 
     It applies on any node. For a job that each node runs for itself, it reaches other nodes only with ``all_nodes``.
+    With ``runs``, it ends only the started runs with those ids. It then drops what waits only with ``pending``.
     """
 
     job: str
     all_nodes: bool = field(default=False, repr=False)
+    runs: tuple[str, ...] | None = field(default=None, repr=False)
+    pending: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -121,7 +121,7 @@ class PauseEffectsJson(TypedDict, total=False):
 
 
 class ChangeJson(PauseEffectsJson, total=False):
-    count: int
+    count: Annotated[int, Meta(description="The changed jobs. A resume counts only those that were paused.")]
     confirmed: bool
     message: str
 

@@ -75,6 +75,8 @@ class MemberJson(TypedDict):
     version: str | None
     last_contact: Time | None
     drained: NotRequired[OnlyTrue]
+    gives_way: NotRequired[OnlyTrue]
+    never_leads: NotRequired[OnlyTrue]
 
 
 class MembersJson(TypedDict):

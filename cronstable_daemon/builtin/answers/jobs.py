@@ -14,7 +14,14 @@ from cronstable_daemon.builtin.answers.common import (
     ZonedJson,
     one_of,
 )
-from cronstable_daemon.builtin.answers.runs import ActiveRunJson, FailTextJson, MissedJson, OutcomeName, RunJson
+from cronstable_daemon.builtin.answers.runs import (
+    ActiveRunJson,
+    ConfirmedJson,
+    FailTextJson,
+    MissedJson,
+    OutcomeName,
+    RunJson,
+)
 
 HealthName = Literal["ok", "running", "retrying", "failing", "missed", "undone", "blocked", "stuck"]
 _State = Annotated[str, Meta(description="The word that `cronstable status` shows. A release may add words.")]
@@ -40,7 +47,7 @@ class JobsPauseJson(PauseStateJson):
     text: str
 
 
-class PastOutcomeJson(MissedJson):
+class PastOutcomeJson(MissedJson, ConfirmedJson):
     outcome: OutcomeName
     duration: float | None
 
@@ -170,6 +177,8 @@ class JobExtrasJson(_Except, total=False):
     parents: list[str]
     hidden_descendants: list[str]
     paused_ancestors: list[JobsPauseJson]
+    next_after_pause: Annotated[int | None, Meta(description="The Unix time of the first run after the job's pause.")]
+    start_on: Annotated[list[str], Meta(description="The nodes that can start the job, if this one never leads.")]
     muted: PauseStateJson
     pools: list[str]
     waiting: list[WaitingAttemptJson]

@@ -25,6 +25,11 @@ class StartJson(ReasonJson, total=False):
     ]
 
 
+class CancelRunsJson(ReasonJson):
+    runs: Annotated[list[str], Meta(description="The ids of the active runs to cancel.")]
+    pending: NotRequired[Annotated[bool, Meta(description="Also drop the retry and the attempts that wait to start.")]]
+
+
 class RerunJson(ReasonJson, total=False):
     scheduledAt: Time | None
     force: bool
@@ -101,5 +106,13 @@ class DrainJson(ReasonJson, total=False):
 
 LENIENT_BODIES: Final = (ReasonJson, StartJson)
 """The bodies whose unknown fields are ignored, because webhooks send their own payloads."""
-REQUIRED_BODIES: Final = (RerunJobsJson, RerunStepJson, DismissJson, ResumeJobsJson, PauseJobsJson, MuteJobsJson)
+REQUIRED_BODIES: Final = (
+    CancelRunsJson,
+    RerunJobsJson,
+    RerunStepJson,
+    DismissJson,
+    ResumeJobsJson,
+    PauseJobsJson,
+    MuteJobsJson,
+)
 """The bodies that cannot be left out."""

@@ -21,6 +21,10 @@ class MissedJson(TypedDict, total=False):
     missed: Annotated[OnlyTrue, Meta(description="The skip counts as missed.")]
 
 
+class ConfirmedJson(TypedDict, total=False):
+    confirmed: Annotated[OnlyTrue, Meta(description="The success is a confirmation. Nothing ran for it.")]
+
+
 class FailTextJson(TypedDict, total=False):
     fail_text: Annotated[str, Meta(description="The fail_reason in plain words.")]
 
@@ -54,7 +58,7 @@ class ActiveRunJson(RunKeyJson):
     handle: NotRequired[str]
 
 
-class RunResultJson(FailTextJson, MissedJson, ManualStartJson):
+class RunResultJson(FailTextJson, MissedJson, ConfirmedJson, ManualStartJson):
     outcome: OutcomeName
     exit_code: int | None
     started_at: Time | None
@@ -105,7 +109,7 @@ class RunRowJson(RunResultJson, RowKeyJson):
 
 
 class StatsJson(TypedDict):
-    """Run statistics. Skips are ignored, and cancelled runs do not count towards success_rate."""
+    """Run statistics. Skips and confirmations are ignored, and cancelled runs do not count towards success_rate."""
 
     total: int
     success: int

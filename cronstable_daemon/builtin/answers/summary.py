@@ -4,7 +4,7 @@ from typing import Annotated, NewType, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from cronstable_daemon.builtin.answers.common import RunsSource, Time
+from cronstable_daemon.builtin.answers.common import OnlyTrue, RunsSource, Time, one_of
 
 
 class UndeliveredReportJson(TypedDict):
@@ -32,6 +32,14 @@ class ConditionDetailsJson(TypedDict, total=False):
 
 class ConditionJson(ConditionDetailsJson):
     reason: str
+    message: str
+
+
+class TroubleJson(TypedDict):
+    """A line of `cronstable status`, and a banner of the dashboard. A `note` needs nobody."""
+
+    reason: str
+    severity: Annotated[str, one_of("error", "warning", "note")]
     message: str
 
 
@@ -81,6 +89,8 @@ class ClusterSummaryJson(TypedDict):
     quorate: NotRequired[bool]
     is_leader: NotRequired[bool]
     leader: NotRequired[str | None]
+    never_leads: NotRequired[Annotated[OnlyTrue, Meta(description="This node has `cluster.neverLead`.")]]
+    has_prefer_leader_jobs: NotRequired[Annotated[OnlyTrue, Meta(description="Only sent while there is no quorum.")]]
 
 
 class PoolUseJson(TypedDict):
@@ -103,6 +113,8 @@ class NodeCountsJson(TypedDict):
     total: int
     silent: list[SilentNodeJson]
     drained: list[str]
+    unknown: NotRequired[Annotated[list[str], Meta(description="The nodes of which this node can have no news.")]]
+    never_leading: NotRequired[list[str]]
 
 
 class SummaryExtrasJson(TypedDict, total=False):
@@ -112,6 +124,7 @@ class SummaryExtrasJson(TypedDict, total=False):
     may_have_run: dict[str, int]
     nodes: NodeCountsJson
     pools: list[PoolUseJson]
+    troubles: list[TroubleJson]
     default_store: Annotated[str, Meta(description="The directory of the state store, if the files have no `state`.")]
 
 

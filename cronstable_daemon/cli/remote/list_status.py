@@ -284,8 +284,17 @@ def _format_job(entry: JobJson) -> list[Cell]:
     return [Cell(sanitize(entry.get("name")), "bold"), Cell(sanitize(entry.get("schedule"))), Cell(sanitize(words))]
 
 
-def _format_next(entry: JobJson) -> Cell:
+def _compute_wait(entry: JobJson) -> float | None:
+    """Return the seconds until the next scheduled time that the job's pause does not skip."""
     left = entry.get("scheduled_in")
+    if left is None or "next_after_pause" not in entry:
+        return left
+    first = entry["next_after_pause"]
+    return None if first is None else left + first - entry["next_timestamp"]
+
+
+def _format_next(entry: JobJson) -> Cell:
+    left = _compute_wait(entry)
     if entry.get("enabled") is False:
         return Cell("removed" if entry.get("removed") else "disabled", DIM)
     if entry.get("never_fires"):
@@ -295,6 +304,10 @@ def _format_next(entry: JobJson) -> Cell:
         if schedule == "@manual":
             return Cell("by hand", DIM)
         return Cell("at startup" if "@reboot" in schedule else "never", DIM)
+    return _format_next_in(left)
+
+
+def _format_next_in(left: float) -> Cell:
     # The fraction rounds the time up, because format_span cuts it to whole seconds.
     return Cell("now" if left <= 0 else f"in {format_span(left + 0.999)}")
 
@@ -306,10 +319,10 @@ def _format_next_start(entry: JobJson, now: float) -> Cell:
         left = math.inf
     pause_end = read_time(to_object(entry.get("paused")).get("until"))
     if pause_end is not None and now + left < pause_end:
-        return Cell("after the pause", DIM)
+        return _format_next(entry) if "next_after_pause" in entry else Cell("after the pause", DIM)
     retry_at = read_time(to_object(entry.get("retry")).get("nextRetryAt"))
     if retry_at is not None and retry_at - now < left:
-        return _format_next({**entry, "scheduled_in": retry_at - now, "never_fires": False})
+        return _format_next_in(retry_at - now)
     return _format_next(entry)
 
 

@@ -1,14 +1,15 @@
 """Writes the verdict of ``cronstable status``: the sums of the jobs, the leader, and the node's problems."""
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Sequence
 from datetime import UTC
 
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State
 from cronstable_daemon.builtin.answers.job_state import BAD_STATES
 from cronstable_daemon.builtin.answers.jobs import JobJson
-from cronstable_daemon.builtin.answers.summary import ClusterSummaryJson, NodeCountsJson, SummaryJson
+from cronstable_daemon.builtin.answers.summary import ClusterSummaryJson, SummaryJson, TroubleJson
+from cronstable_daemon.builtin.answers.troubles import LEADER, NODES, format_nodes, list_troubles
 from cronstable_daemon.cli.remote.client import to_object, to_rows
 from cronstable_daemon.cli.remote.state_table import format_sums, name_job
 from cronstable_daemon.cli.remote.waiting import (
@@ -20,8 +21,6 @@ from cronstable_daemon.cli.terminal import (
     WARNING,
     Cell,
     convert_times,
-    format_time,
-    parse_time,
     sanitize,
 )
 
@@ -46,63 +45,45 @@ def _count_jobs(summary: SummaryJson, entries: Sequence[JobJson]) -> str:
 
 
 def format_summary(summary: SummaryJson, entries: Sequence[JobJson]) -> list[Cell]:
-    runs, cluster, reload = summary.get("runs"), summary.get("cluster"), summary.get("reload")
+    listed = summary["troubles"] if "troubles" in summary else list_troubles(summary)
+    troubles = {each["reason"]: _format_trouble(each) for each in listed}
+    lines = []
+    if nodes := summary.get("nodes"):
+        text = sanitize(format_nodes(nodes))
+        usual = Cell(text) if nodes.get("unknown") else Cell(text, GOOD)
+        lines.append(troubles.pop(NODES, usual))
     totals = format_count(to_object(summary.get("jobs")).get("total", 0), "job")
     if by_state := _count_jobs(summary, entries):
         totals += f", {by_state}"
-    lines = [_format_nodes(nodes, summary) for nodes in to_rows([summary.get("nodes")])]
     lines.append(Cell(f"{summary.get('node_name')}: {totals}", "bold"))
     if isinstance(count := summary.get("to_repair"), int):
         lines.append(Cell(f"{count:,} to repair, see `cronstable audit --to-repair`", BAD))
-    conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
-    if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
-        lines.append(_format_cluster(cluster, conditions))
+    cluster = summary.get("cluster")
+    if LEADER in troubles:
+        lines.append(troubles.pop(LEADER))
+    elif cluster and cluster.get("enabled") and "stopping" not in troubles:
+        lines.append(_format_role(cluster, troubles))
     if location := summary.get("default_store"):
         lines.append(Cell(f"state store: {sanitize(location)}"))
     lines += [Cell(sanitize(text)) for text in format_pools(to_rows(summary.get("pools", [])))]
-    for reason, text in _join_store_errors(conditions).items():
-        is_warning = reason in ("stopping", "drained") or reason.endswith("-warning")
-        lines.append(Cell(convert_times(sanitize(text), UTC), WARNING if is_warning else BAD))
-    if isinstance(runs, dict) and runs.get("note"):
-        lines.append(Cell(sanitize(runs["note"]), WARNING))
-    if isinstance(reload, dict) and reload.get("ok") is False:
-        beginning = "" if reload.get("faults") else "the configuration could not be reloaded: "
-        lines.append(Cell(beginning + str(reload.get("error")), BAD))
-    return lines
+    return [*lines, *troubles.values()]
 
 
-def _join_store_errors(conditions: Mapping[str, str | None]) -> Mapping[str, str | None]:
-    """Return the conditions with one error for both stores, if they are one server."""
-    cluster, state = (str(conditions.get(key, "")).partition(": ")[2] for key in ("cluster-store", "state-store"))
-    if not cluster or cluster != state:
-        return conditions
-    joined = {**conditions, "cluster-store": f"the cluster's store fails, and so does the state store: {cluster}"}
-    return {reason: text for reason, text in joined.items() if reason != "state-store"}
+def _format_trouble(trouble: TroubleJson) -> Cell:
+    if trouble["reason"] == "reload":
+        return Cell(trouble["message"], BAD)  # It quotes the files, on several lines.
+    text = convert_times(sanitize(trouble["message"]), UTC)
+    if trouble["severity"] == "note":
+        return Cell(text)
+    return Cell(text, WARNING if trouble["severity"] == "warning" else BAD)
 
 
-def _format_nodes(nodes: NodeCountsJson, summary: SummaryJson) -> Cell:
-    parts = [f"{nodes.get('up')} of {format_count(nodes.get('total', 0), 'node')} up"]
-    for row in to_rows(nodes.get("silent")):
-        text = f"{row.get('node')} silent"
-        if since := parse_time(row.get("since")):
-            text += f" since {format_time(since.replace(second=0))}"
-        parts.append(text)
-    parts += [f"{name} drained" for name in nodes.get("drained") or ()]
-    if any(row.get("reason") == "node-unreachable" for row in to_rows(summary.get("conditions"))):
-        return Cell(sanitize("; ".join(["a peer cannot reach this node", *parts])), BAD)
-    return Cell(sanitize("; ".join(parts)), GOOD if nodes.get("up") == nodes.get("total") else BAD)
-
-
-def _format_cluster(cluster: ClusterSummaryJson, conditions: Mapping[str, str | None]) -> Cell:
-    is_blocked = "blocked" in conditions or "conflict" in conditions
+def _format_role(cluster: ClusterSummaryJson, reasons: Collection[str]) -> Cell:
+    is_blocked = "blocked" in reasons or "conflict" in reasons
     if cluster.get("elect_leader") is False:
         return Cell("no election: every node runs every job", WARNING)
-    if not cluster.get("quorate"):
-        cause = "no contact with the cluster's store" if "cluster-store" in conditions else "no quorum"
-        return Cell(f"{cause}: Leader jobs do not run on this node", BAD)
     if cluster.get("distribution") == "spread":
         return Cell("quorate; jobs are spread over the nodes", BAD if is_blocked else GOOD)
     if cluster.get("is_leader"):
         return Cell("this node leads, but is blocked", BAD) if is_blocked else Cell("this node leads", GOOD)
-    leader = cluster.get("leader")
-    return Cell(f"{sanitize(leader)} leads", GOOD) if leader else Cell("nobody leads", BAD)
+    return Cell(f"{sanitize(cluster.get('leader'))} leads", GOOD)

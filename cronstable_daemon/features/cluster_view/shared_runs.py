@@ -123,9 +123,10 @@ class SharedRuns:
         me = self._replica.sender()
         members = {name: Member(name, "unknown") for name in self._list_unknown_nodes()} | self._replica.members
         members |= {name: replace(members[name], status="silent") for name in self._list_former_leaders()}
-        members[me.name] = Member(
-            me.name, "up", me.address, me.version, self._host.clock.now().wall, drained=me.drained
-        )
+        if self._store.may_have_missed_updates and not self._channels.uses_exchange:
+            silent = [each for each in members.values() if each.status == "silent"]
+            members |= {each.name: replace(each, is_unheard=True) for each in silent}
+        members[me.name] = me.to_member(self._host.clock.now().wall)
         members = {name: self._replica.add_waits(member) for name, member in members.items()}
         for each in self._statuses.list_statuses():
             if each.retries and (known := members.get(each.node, Member(each.node, "unknown"))).status == "unknown":

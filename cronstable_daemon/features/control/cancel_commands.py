@@ -94,7 +94,8 @@ class CancelCommands:
         is_unsure = False
         is_per_node = self._own.is_per_node(job)
         repeating = self._list_repeating(job)
-        found.add(await self._cancel_here(job, None, by))
+        ids = None if command.runs is None else frozenset(self._work.describe(job).select(command, published=()))
+        found.add(await self._cancel_here(job, ids, by))
         is_known = self._own.find_job(job) is not None
         if is_per_node and not command.all_nodes:
             if not found.confirmed:
@@ -104,14 +105,15 @@ class CancelCommands:
         elif self._cluster_runs.get_coverage().source != "local":
             await self._cancel_elsewhere(command, by, found, may_spare=is_per_node is None and not command.all_nodes)
             if self._leader.is_remote(job) or (self._can_ask_leader(job) and self._may_miss_leaders_run(job, found)):
-                await self._cancel_on_leader(job, by, found)
+                await self._cancel_on_leader(command, by, found)
             covered = {*found.answered, *(doubt.node for doubt in found.doubts)}
             found.silent = [node for node in self._list_silent(job) if node not in covered]
             is_unsure = bool(found.doubts or found.silent) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
         await self._doubt_unstored(job, found, repeating)
-        if is_per_node and command.all_nodes:
+        covers_retries = command.runs is None or command.pending
+        if covers_retries and is_per_node and command.all_nodes:
             await self._doubt_retries_elsewhere(job, found)
-        if not found.confirmed:
+        if covers_retries and not found.confirmed:
             await self._cancel_stored_retries(job, found)
         if found.confirmed:
             found.stuck = self._describe_stuck(job, {each.node for each in found.confirmed})
@@ -227,19 +229,20 @@ class CancelCommands:
                         if update.sender.is_stopping:
                             stopping.append(node)
                         else:
-                            tasks.start_soon(self._cancel_on, node, job, by, found, may_spare)
+                            tasks.start_soon(self._cancel_on, node, command, by, found, may_spare)
         async with anyio.create_task_group() as tasks:
             for node in stopping:
-                tasks.start_soon(self._cancel_on, node, job, by, found, may_spare)
+                tasks.start_soon(self._cancel_on, node, command, by, found, may_spare)
         found.doubts += map(self._doubt_unasked, sorted(self._replica.list_last_running(job) - asked))
         coverage = self._cluster_runs.get_coverage()
         found.gap = NOT_CONNECTED if coverage.source == "none" else coverage.note
 
-    async def _cancel_on(self, node: str, job: str, by: str, found: CancelAnswers, may_spare: bool) -> None:
+    async def _cancel_on(self, node: str, command: CancelRun, by: str, found: CancelAnswers, may_spare: bool) -> None:
         """Ask one node to name the runs, and then to cancel them.
 
         ``may_spare`` is set if this node does not know the job. The runs then stay if each node runs it for itself.
         """
+        job = command.job
         try:
             work = await self._messenger.ask(node, AskWork(job), Work, ANSWER_TIMEOUT)
         except OSError as error:
@@ -247,22 +250,28 @@ class CancelCommands:
             known = "was last seen running the job" if has_run else "may have a run or a retry of the job"
             found.doubts.append(Doubt(node, f"{node} {known}, and was not reached ({describe_error(error)})", has_run))
             return
-        if work.ids and work.is_per_node and may_spare:
+        ids = work.select(command, self._list_published(job, node))
+        if ids and work.is_per_node and may_spare:
             found.spared.append(node)
-        elif work.ids:
+        elif ids:
             try:
-                found.add(await self._messenger.ask(node, AskCancel(job, work.ids, by), Cancelled, ANSWER_TIMEOUT))
+                found.add(await self._messenger.ask(node, AskCancel(job, ids, by), Cancelled, ANSWER_TIMEOUT))
             except OSError as error:
                 text = f"{node} has not confirmed the request ({describe_error(error)}), which may still take effect"
                 found.doubts.append(Doubt(node, text, has_run=True))
                 return
         found.answered.append(node)
 
-    async def _cancel_on_leader(self, job: str, by: str, found: CancelAnswers) -> None:
+    def _list_published(self, job: str, node: str | None) -> list[str]:
+        return [run.key.run_id for place, run in self._replica.table.list_running(job) if place == node]
+
+    async def _cancel_on_leader(self, command: CancelRun, by: str, found: CancelAnswers) -> None:
+        job = command.job
         if (leader := self._leader.find_name()) in found.answered:
             return
         try:
-            if ids := (await self._leader.ask(AskWork(job), Work)).ids:
+            work = await self._leader.ask(AskWork(job), Work)
+            if ids := work.select(command, self._list_published(job, leader)):
                 found.add(await self._leader.ask(AskCancel(job, ids, by), Cancelled))
         except OSError as error:
             text = f"attempts of the job may still wait or run, because {describe_error(error)}"

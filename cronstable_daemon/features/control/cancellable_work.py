@@ -36,12 +36,14 @@ class CancellableWork:
         A retry has the id of its first attempt.
         """
         self._active.ends.flush(name)
-        ids = {_get_work_id(run) for run in self._active.list_runs(name)}
+        runs = self._active.list_runs(name)
+        ids = {_get_work_id(run) for run in runs}
+        started = {run.key.run_id: _get_work_id(run) for run in runs if not run.queued}
         if (first := self._retries.get_first_run(name)) is not None:
             ids.add(first.run_id)
         if times := self._admissions.list_times(name):
             ids.add(f"{WAITING_UNTIL}{max(times)}")
-        return Work(tuple(sorted(ids)), bool(self._own.is_per_node(name)))
+        return Work(tuple(sorted(ids)), bool(self._own.is_per_node(name)), started)
 
     def has_unlogged_skips(self, name: str) -> bool:
         """Return True while the claim log lacks the skip of a waiting attempt of the job."""

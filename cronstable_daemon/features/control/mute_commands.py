@@ -21,10 +21,7 @@ class MuteCommands(PauseCommands):
 
     def _predict(self, change: PauseChange, *, is_group: bool) -> Done:
         done = replace(super()._predict(change, is_group=is_group), blocked=())  # The jobs' children still run.
-        if change.pause is not None:
-            return replace(done, message=self._name_monitors(change))
-        unmuted = {each.job for each in done.replaced} - {each.job for each in done.kept}
-        return replace(done, detail=len(unmuted))
+        return done if change.pause is None else replace(done, message=self._name_monitors(change))
 
     def _name_monitors(self, change: PauseChange) -> str | None:
         """Name the muted jobs that check in with a monitor. It would also raise an alarm if the check-ins stopped."""

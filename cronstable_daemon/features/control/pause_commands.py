@@ -169,6 +169,8 @@ class PauseCommands:
         kept = self._predict_kept(jobs, change)
         jobs = [job for job in jobs if job not in kept]
         is_resume = change.pause is None
+        if is_resume:
+            jobs = [job for job in jobs if job in paused]
         descendants = () if is_resume else self._loaded.config.rules.list_blocked(*jobs)
         blocked = tuple(name for name in descendants if self._loaded.jobs[name].options.enabled)
         return Done(len(jobs) if is_group else None, replaced=replaced, blocked=blocked, kept=tuple(kept.values()))

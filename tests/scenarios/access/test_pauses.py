@@ -113,9 +113,9 @@ async def test_maintenance_of_all_jobs_keeps_the_own_pause_of_each_job(setup):
         await site.restart(node)
         node = await site.wait_for_leader()
         assert isinstance(await node.host.do(Resume("web-sync"), TEAM), Refused)
-        for _ in range(2):  # A script may repeat a resume that was not confirmed.
+        for words in ("resumed 1 of 3 jobs", "resumed 0 of 2 jobs"):  # A script may repeat an unconfirmed resume.
             code, text = await type_in(node, "resume --all")
-            assert (code, "resumed 1 of 3 jobs" in text, "`cronstable resume web-sync own`" in text) == (0, True, True)
+            assert (code, words in text, "`cronstable resume web-sync own`" in text) == (0, True, True)
         await site.restart(node)
         await site.wait_until(40)
         for each in site.running_nodes:

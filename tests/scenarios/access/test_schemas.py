@@ -59,6 +59,7 @@ BODIES = {
     "/rerun/step": {"occurrences": [{"job": "{name}"}]},
     "/rerun": {"occurrences": [{"job": "{name}"}]},
     "/jobs/{name}/dismiss": {"scheduledAt": AT, "reason": "checked"},
+    "/jobs/{name}/cancel/runs": {"runs": []},
     "/pause": {"jobs": ["{name}"]},
     "/resume": {"jobs": ["{name}"]},
     "/mute": {"jobs": ["{name}"]},
@@ -218,7 +219,7 @@ async def test_a_query_is_accepted_with_its_defaults_and_any_one_parameter():
             for key in (key for key, each in fields.items() if each["type"] != "string" or "enum" in each):
                 for value in list_values(key, fields[key]):
                     value = json.dumps(value) if isinstance(value, bool) else value
-                    answer = await client.call(path, "fails", list_defaults(fields) | {key: value})
+                    answer = await client.call(path, "fails", list_defaults(fields) | {key: value}, BODIES.get(path))
                     assert answer.status != 400, (path, key, answer.text)
 
 
@@ -229,6 +230,7 @@ async def test_the_published_answers_leave_room_for_further_fields_and_values():
     rules = ['"additionalProperties": false', '"enum"', '"const"', '"propertyNames"']
     closed = {name for name, rule in product(schemas, rules) if rule in json.dumps(schemas[name])}
     assert closed == {
+        "CancelRuns",
         "Dismiss",
         "Drain",
         "MuteJobs",

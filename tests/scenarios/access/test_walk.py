@@ -47,6 +47,7 @@ WITHOUT_JOBS = {
 FORBIDDEN = {"/metrics", "/state/documents", "/state/records", "/drain", "/drain/status", "/undrain", "/shutdown"}
 BODIES = {
     **{f"/jobs/{{name}}/{end}": lambda _: {} for end in ("start", "cancel", "pause", "resume", "rerun")},
+    "/jobs/{name}/cancel/runs": lambda _: {"runs": [], "pending": True},
     "/jobs/{name}/dismiss": lambda _: {"scheduledAt": "2027-01-15T08:00:00Z", "reason": "no"},
     "/pause": lambda name: {"jobs": ["web-failed", name]},
     "/resume": lambda name: {"patterns": [name]},

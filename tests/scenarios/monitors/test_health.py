@@ -7,7 +7,7 @@ import pytest
 
 from cronstable.api import CancelRun, Drain, QuorumLoss, Report, RerunOccurrence, StartRun, template_variables
 from cronstable_daemon.builtin.web.documents.health import count_nodes, list_problems, summarize_health
-from cronstable_daemon.cli.remote.status_summary import _format_nodes
+from cronstable_daemon.cli.remote.status_summary import format_summary
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.flows import ALERT, CLUSTER, Site, child, job
 
@@ -16,8 +16,7 @@ RETRY = {"retry": {"maximumRetries": 1, "initialDelay": 600, "maximumDelay": 600
 
 async def describe_nodes(node):
     await node.snapshot().cluster_runs.refresh()
-    summary = {"generated_at": "2027-01-15T08:10:00+00:00"}
-    return _format_nodes(count_nodes(node.snapshot())["nodes"], summary).text
+    return format_summary({"node_name": node.snapshot().node_name, **count_nodes(node.snapshot())}, [])[0].text
 
 
 @pytest.mark.rotate("successes")

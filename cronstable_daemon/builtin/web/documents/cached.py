@@ -16,7 +16,13 @@ from cronstable_daemon.builtin.web.documents.admission import (
     find_retries,
     find_waiting,
 )
-from cronstable_daemon.builtin.web.documents.cluster_runs import add_job_runs, get_coverage, get_job_runs, list_members
+from cronstable_daemon.builtin.web.documents.cluster_runs import (
+    add_job_runs,
+    describe_start_nodes,
+    get_coverage,
+    get_job_runs,
+    list_members,
+)
 from cronstable_daemon.builtin.web.documents.encoding import dumps
 from cronstable_daemon.builtin.web.documents.health import describe_health
 from cronstable_daemon.builtin.web.documents.job_state import add_states
@@ -105,6 +111,7 @@ class JobsDocument:
         entries: dict[str, _CachedJob] = {}
         encoded = 0
         coverage = get_coverage(snapshot)
+        members = list_members(snapshot)
         waiting_by_job = find_waiting(snapshot, self._node)
         retries_by_job = find_retries(snapshot, self._node)
         for name, job in snapshot.jobs.items():
@@ -113,7 +120,8 @@ class JobsDocument:
             scopes = snapshot.scopes.get(name, ())
             waiting = waiting_by_job.get(name, ())
             health = describe_health(judge, job, snapshot.node_name)
-            inputs = (_collect_inputs(snapshot, job), runs, coverage, scopes, waiting, retries, health)
+            start_nodes = describe_start_nodes(job, members, snapshot.node_name)
+            inputs = (_collect_inputs(snapshot, job), runs, coverage, scopes, waiting, retries, health, start_nodes)
             entry = self._entries.get(name)
             if entry is None or entry.inputs != inputs:
                 encoded += 1
@@ -121,7 +129,7 @@ class JobsDocument:
                     await anyio.lowlevel.checkpoint()
                 before, after = describe_job_parts(snapshot, job, words=self._words)
                 add_job_runs(after, job, runs, coverage)
-                after |= describe_admission(scopes, waiting) | health
+                after |= describe_admission(scopes, waiting) | health | start_nodes
                 add_retries(after, retries)
                 if not self._details:
                     before, after = hide_details(before), hide_details(after)
@@ -168,7 +176,7 @@ def _get_shared_inputs(snapshot: HostSnapshot) -> object:
     """Return a value that changes when the other nodes share something new for GET /jobs."""
     coverage = get_coverage(snapshot)
     members = () if coverage.source == "local" else list_members(snapshot)
-    states = [(each.name, each.status, each.waiting, each.retries) for each in members]
+    states = [(each.name, each.status, each.never_leads, each.waiting, each.retries) for each in members]
     version = None if snapshot.cluster_runs is None else snapshot.cluster_runs.version
     return version, coverage, states
 

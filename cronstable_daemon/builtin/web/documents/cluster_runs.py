@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from cronstable.api import Coverage, HostSnapshot, Job, JobRuns, LiveRun, Member, RunRecord
+from cronstable.api import ClusterPolicy, Coverage, HostSnapshot, Job, JobRuns, LiveRun, Member, PeerStatus, RunRecord
 from cronstable_daemon.builtin.answers.cluster import MemberJson, MembersJson
-from cronstable_daemon.builtin.answers.jobs import JobTailJson, ProgressJson, RecentRunsJson
+from cronstable_daemon.builtin.answers.jobs import JobExtrasJson, JobTailJson, ProgressJson, RecentRunsJson
 from cronstable_daemon.builtin.answers.runs import ActiveRunJson, RunJson
 from cronstable_daemon.builtin.answers.summary import RunCountsJson, SummaryJson
 from cronstable_daemon.builtin.web.documents.cluster import SPREAD
@@ -41,6 +41,20 @@ def list_members(snapshot: HostSnapshot) -> Sequence[Member]:
     if snapshot.cluster_runs is None:
         return [Member(snapshot.node_name, "up", version=snapshot.version, last_contact=snapshot.at)]
     return snapshot.cluster_runs.list_members()
+
+
+def name_status(member: Member) -> str:
+    """Return the status to show. A silence proves nothing while this node could not have heard the member."""
+    return "unknown" if member.is_unheard else member.status
+
+
+def describe_start_nodes(job: Job, members: Sequence[Member], own_node: str) -> JobExtrasJson:
+    """Return the field ``start_on``, if ``cluster.neverLead`` keeps this node from starting the job."""
+    if job.options.cluster_policy is ClusterPolicy.EVERY_NODE:
+        return {}
+    if not any(each.never_leads and each.name == own_node for each in members):
+        return {}
+    return {"start_on": [each.name for each in members if each.status == "up" and not each.never_leads]}
 
 
 def widen(snapshot: HostSnapshot, node: str | None) -> HostSnapshot:
@@ -150,8 +164,18 @@ def summarize_cluster(snapshot: HostSnapshot, wall: float, node: str | None) -> 
 def describe_members(snapshot: HostSnapshot) -> MembersJson:
     """Return the body of GET /members."""
     coverage = get_coverage(snapshot)
-    members = [_describe_member(snapshot, member) for member in list_members(snapshot)]
+    known = list_members(snapshot)
+    members = [_describe_member(snapshot, member) for member in (*known, *_list_unreached_peers(snapshot, known))]
     return {"source": coverage.source, "note": coverage.note, "members": members}
+
+
+def _list_unreached_peers(snapshot: HostSnapshot, known: Sequence[Member]) -> list[Member]:
+    """Return the peers that have not answered since this node's start. Only their addresses are known."""
+    view = snapshot.cluster
+    if view is None or len(known) >= view.cluster_size:  # A shared store knows such peers by their names.
+        return []
+    nameless = (peer for peer in view.peers if peer.node_name is None and peer.status is not PeerStatus.SELF)
+    return [Member(peer.host, "unknown") for peer in nameless]
 
 
 def _describe_member(snapshot: HostSnapshot, member: Member) -> MemberJson:
@@ -159,7 +183,7 @@ def _describe_member(snapshot: HostSnapshot, member: Member) -> MemberJson:
     entry: MemberJson = {
         "node": member.name,
         "self": member.name == snapshot.node_name,
-        "status": member.status,
+        "status": name_status(member),
         "role": _find_role(snapshot, member),
         "address": member.address if has_url else None,
         "version": member.version,
@@ -167,6 +191,10 @@ def _describe_member(snapshot: HostSnapshot, member: Member) -> MemberJson:
     }
     if member.drained:
         entry["drained"] = True
+    if member.gives_way:
+        entry["gives_way"] = True
+    if member.never_leads:
+        entry["never_leads"] = True
     return entry
 
 

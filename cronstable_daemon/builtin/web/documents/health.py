@@ -16,7 +16,7 @@ from cronstable.api import (
 from cronstable_daemon.builtin.answers.jobs import JobExtrasJson
 from cronstable_daemon.builtin.answers.summary import NodeCountsJson, SummaryExtrasJson, SummaryJson
 from cronstable_daemon.builtin.web.documents.account.undone import describe_undone
-from cronstable_daemon.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
+from cronstable_daemon.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members, name_status
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.job_state import is_all_in_doubt
 from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
@@ -157,7 +157,7 @@ def count_nodes(snapshot: HostSnapshot) -> SummaryExtrasJson:
     if view is not None and view.lease is None:  # Only a backend without a lease has a list of peers.
         total = max(total, view.cluster_size)
     up = [each for each in members if each.status == "up"]
-    silent = [each for each in members if each.status != "up"]
+    silent = [each for each in members if name_status(each) == "silent"]
     drained = [each.name for each in up if each.drained]
     nodes: NodeCountsJson = {
         "up": len(up),
@@ -165,4 +165,8 @@ def count_nodes(snapshot: HostSnapshot) -> SummaryExtrasJson:
         "silent": [{"node": each.name, "since": format_time(each.last_contact)} for each in silent],
         "drained": drained,
     }
+    if unknown := [each.name for each in members if name_status(each) == "unknown"]:
+        nodes["unknown"] = unknown
+    if never_leading := [each.name for each in up if each.never_leads]:
+        nodes["never_leading"] = never_leading
     return {"nodes": nodes}

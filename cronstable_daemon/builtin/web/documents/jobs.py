@@ -1,5 +1,6 @@
 """Builds the JSON of a job from a host snapshot."""
 
+import math
 import re
 import shlex
 from collections.abc import Sequence
@@ -34,6 +35,7 @@ from cronstable_daemon.builtin.answers.jobs import (
 from cronstable_daemon.builtin.web.documents.cluster import SPREAD
 from cronstable_daemon.builtin.web.documents.encoding import format_time, round_figure
 from cronstable_daemon.builtin.web.documents.runs import (
+    describe_confirmation,
     describe_miss,
     describe_run,
     sum_resources,
@@ -130,8 +132,13 @@ def find_last_row(job: Job, rows: Sequence[RunRecord]) -> RunRecord | None:
 def describe_history(records: Sequence[RunRecord]) -> list[PastOutcomeJson]:
     """Return the ``history`` field of a job."""
     return [
-        {"outcome": r.outcome.value, "duration": round_figure(r.duration), **describe_miss(missed=r.missed)}
-        for r in records
+        {
+            "outcome": row.outcome.value,
+            "duration": round_figure(row.duration),
+            **describe_miss(missed=row.missed),
+            **describe_confirmation(row),
+        }
+        for row in records
     ]
 
 
@@ -189,6 +196,8 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> JobExtrasJson
         entry["rebootPending"] = True
     if job.name in snapshot.queued:
         entry["queued"] = True
+    if options.enabled and (pause := snapshot.paused.get(job.name)) is not None:
+        entry["next_after_pause"] = schedule.next_after(math.ceil(pause.until) - 1) if schedule.timed else None
     if (mute := snapshot.muted.get(job.name)) is not None:
         entry["muted"] = describe_pause(mute)
     limits = options.raw.get("sla")

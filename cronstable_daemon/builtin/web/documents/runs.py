@@ -18,6 +18,7 @@ from cronstable_daemon.builtin.answers.jobs import (
     CurrentUseJson,
 )
 from cronstable_daemon.builtin.answers.runs import (
+    ConfirmedJson,
     DecisionJson,
     DecisionsJson,
     FailTextJson,
@@ -46,6 +47,7 @@ def describe_run(record: RunRecord) -> RunResultJson:
         **describe_failure(record),
         "skip_reason": record.skip_reason,
         **describe_miss(missed=record.missed),
+        **describe_confirmation(record),
         "resources": _describe_usage(record.resources),
         "ranAt": format_time(record.finished_at),
     }
@@ -73,6 +75,11 @@ def describe_failure(record: RunRecord) -> FailTextJson:
 def describe_miss(*, missed: bool) -> MissedJson:
     """Return the field ``missed``, which only a skip that counts as missed has."""
     return {"missed": True} if missed else {}
+
+
+def describe_confirmation(record: RunRecord) -> ConfirmedJson:
+    """Return the field ``confirmed``, which only a confirmation has."""
+    return {"confirmed": True} if record.confirmed else {}
 
 
 def _describe_request(key: RunKey) -> ManualStartJson:
@@ -140,8 +147,8 @@ def describe_key(key: RunKey) -> RunKeyJson:
 
 
 def compute_stats(records: Sequence[RunRecord]) -> StatsJson:
-    """Return run statistics. Skips are ignored, and cancelled runs do not count towards the success rate."""
-    runs = [r for r in records if r.outcome is not Outcome.SKIPPED]
+    """Return run statistics. Skips and confirmations are no runs. Cancelled runs do not affect the success rate."""
+    runs = [r for r in records if r.outcome is not Outcome.SKIPPED and not r.confirmed]
     count = Counter(r.outcome for r in runs)
     durations = [r.duration for r in runs if r.duration is not None]
     cpu = [r.resources.cpu for r in runs if r.resources is not None]

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from cronstable.api import (
+    ClusterPolicy,
     HostSnapshot,
     ReloadHealth,
 )
@@ -114,7 +115,17 @@ def _summarize_cluster(snapshot: HostSnapshot) -> ClusterSummaryJson:
     }
     if not view.elect_leader:
         summary["elect_leader"] = False
+    members = () if snapshot.cluster_runs is None else snapshot.cluster_runs.list_members()
+    if any(each.never_leads for each in members if each.name == snapshot.node_name):
+        summary["never_leads"] = True
+    if view.elect_leader and not view.quorate and _has_prefer_leader_jobs(snapshot):
+        summary["has_prefer_leader_jobs"] = True
     return summary
+
+
+def _has_prefer_leader_jobs(snapshot: HostSnapshot) -> bool:
+    policies = (job.options.cluster_policy for job in snapshot.jobs.values() if job.options.enabled)
+    return ClusterPolicy.PREFER_LEADER in policies
 
 
 def explain_not_ready(snapshot: HostSnapshot) -> str | None:

@@ -1,4 +1,4 @@
-"""POST /jobs/{name}/cancel."""
+"""The endpoints that cancel all of a job's work, or some of its runs."""
 
 from typing import Final
 
@@ -6,7 +6,8 @@ from aiohttp import web
 
 from cronstable.api import Cancelled, CancelReport, CancelRun
 from cronstable_daemon.builtin.answers.actions import CancelledJson, CancelledOnNodeJson
-from cronstable_daemon.builtin.answers.requests import ReasonJson
+from cronstable_daemon.builtin.answers.requests import CancelRunsJson, ReasonJson
+from cronstable_daemon.builtin.web.endpoints.start_request import parse_cancel
 from cronstable_daemon.builtin.web.server.context import ApiContext, get_count
 from cronstable_daemon.builtin.web.server.responses import parse_flag, respond_json
 from cronstable_daemon.builtin.web.server.routes import Query, post
@@ -15,7 +16,7 @@ _ALL_NODES: Final = Query("allNodes", "Include other nodes if each node runs the
 
 
 class CancelEndpoint:
-    """The handler that cancels a job's runs."""
+    """The handlers that cancel a job's runs."""
 
     def __init__(self, context: ApiContext) -> None:
         self._context = context
@@ -32,9 +33,28 @@ class CancelEndpoint:
         body=ReasonJson,
     )
     async def _cancel(self, request: web.Request) -> web.Response:
-        name = request.match_info["name"]
-        done = await self._context.run_command(request, CancelRun(name, parse_flag(request, _ALL_NODES.name)))
-        answer = CancelledJson(cancelled=name, instances=get_count(done))
+        command = CancelRun(request.match_info["name"], parse_flag(request, _ALL_NODES.name))
+        return await self._respond(request, command)
+
+    # A node of 2.10 would ignore the ids in the body of the other route, and cancel every run.
+    @post(
+        "/jobs/{name}/cancel/runs",
+        "Cancel only the named runs of a job",
+        CancelledJson,
+        400,
+        404,
+        409,
+        503,
+        query=(_ALL_NODES,),
+        body=CancelRunsJson,
+    )
+    async def _cancel_runs(self, request: web.Request) -> web.Response:
+        command = await parse_cancel(request, all_nodes=parse_flag(request, _ALL_NODES.name))
+        return await self._respond(request, command)
+
+    async def _respond(self, request: web.Request, command: CancelRun) -> web.Response:
+        done = await self._context.run_command(request, command)
+        answer = CancelledJson(cancelled=command.job, instances=get_count(done))
         if done.cancelled:
             _add_report(answer, done.cancelled, self._context.host.snapshot().node_name)
         return respond_json(answer)

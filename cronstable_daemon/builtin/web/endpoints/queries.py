@@ -22,6 +22,7 @@ from cronstable_daemon.builtin.answers.node import (
 from cronstable_daemon.builtin.answers.runs import DecisionsJson, RunsJson
 from cronstable_daemon.builtin.answers.summary import SummaryJson
 from cronstable_daemon.builtin.answers.trends import ActivityJson, ResourcesJson, TrendsJson
+from cronstable_daemon.builtin.answers.troubles import list_troubles
 from cronstable_daemon.builtin.web.documents import admission, cluster_runs, fleet_decisions, status
 from cronstable_daemon.builtin.web.documents.activity import ActivityDocument
 from cronstable_daemon.builtin.web.documents.cached import JobsDocument, StatusDocument
@@ -109,6 +110,7 @@ class QueryEndpoints:
         summary = cluster_runs.summarize_cluster(snapshot, self._context.wall, node)
         summary |= summarize_health(snapshot, node) | count_nodes(snapshot)
         summary = add_delay(summary, snapshot, self._context.wall)
+        summary["troubles"] = list_troubles(summary)
         return respond_json(admission.add_admission(summary, snapshot, node))
 
     @get("/jobs", "List all jobs", JobsJson, 304, 400, 404, query=(_WORDS, NODE))
@@ -135,6 +137,7 @@ class QueryEndpoints:
         waiting = admission.find_waiting(snapshot, node).get(job.name, ())
         entry |= admission.describe_admission(snapshot.scopes.get(job.name, ()), waiting)
         entry |= describe_health(make_judge(snapshot, node), job, snapshot.node_name)
+        entry |= cluster_runs.describe_start_nodes(job, cluster_runs.list_members(snapshot), snapshot.node_name)
         if hidden := admission.list_hidden_descendants(snapshot, job.name):
             entry["hidden_descendants"] = hidden
         if pauses := list_paused_ancestors(snapshot, job.name):

@@ -1,4 +1,4 @@
-"""Reads the idempotency key, the scheduled time and the parameters of a request to start, rerun or dismiss."""
+"""Reads the idempotency key, the scheduled time and the parameters of a request to start, cancel or repair."""
 
 import json
 from collections.abc import Sequence
@@ -8,7 +8,7 @@ from typing import Final, cast
 import msgspec
 from aiohttp import web
 
-from cronstable.api import DismissOccurrences, Job, Json, RerunJobs, RerunOccurrence, StartRun
+from cronstable.api import CancelRun, DismissOccurrences, Job, Json, RerunJobs, RerunOccurrence, StartRun
 from cronstable_daemon.builtin.answers.requests import RerunStepJson
 from cronstable_daemon.builtin.answers.rerun_steps import read_cursor
 from cronstable_daemon.builtin.web.server.declining import may_decline
@@ -61,6 +61,18 @@ def wants_refusal(request: web.Request, query: Query, default: str = "warn") -> 
     if wish not in ("warn", "refuse"):
         fail(400, f"{query.name} must be warn or refuse, not {wish[:80]!r}")
     return wish == "refuse"
+
+
+async def parse_cancel(request: web.Request, *, all_nodes: bool) -> CancelRun:
+    """Return the command that cancels the runs which a request names, or fail with 400."""
+    body = await _read_object(request, ("runs", "pending", "reason"))
+    runs = body.get("runs")
+    pending = body.get("pending", False)
+    if not isinstance(runs, list) or not all(isinstance(run, str) for run in runs):
+        fail_field("runs", "a list of run ids")
+    if not isinstance(pending, bool):
+        fail_field("pending", "true or false")
+    return CancelRun(request.match_info["name"], all_nodes, tuple(map(str, runs)), pending)
 
 
 async def parse_rerun(request: web.Request) -> RerunOccurrence:

@@ -22,8 +22,9 @@ _QUOTING_CONDITIONS: Final = {
     "report-undelivered": "a report was not delivered",
     "peer-report-undelivered": "a report of another node was not delivered",
     "cron-warning": "cron runs the line of an imported job",
+    "reload": "the files have an error",
 }
-"""What replaces the message of a condition."""
+"""What replaces the message of a condition or a trouble."""
 
 # A stored row has only a text for its failure. Any text but these can have the words of a runner or of a command.
 _TIMEOUT: Final = r"executionTimeout of \S+ s expired"
@@ -54,7 +55,7 @@ def _hide_texts(fields: dict[str, Any], parent: str) -> None:
             fields[name] = HIDDEN
     if parent == "undone":
         fields.pop("error", None)  # Clients would show the placeholder as a line of output.
-    if parent == "conditions" and fields["reason"] in _QUOTING_CONDITIONS:
+    if parent in ("conditions", "troubles") and fields["reason"] in _QUOTING_CONDITIONS:
         fields["message"] = f"{_QUOTING_CONDITIONS[fields['reason']]} {HIDDEN}"
     if parent == "reload" and fields.get("error"):
         fields["error"] = f"the files have an error {HIDDEN}"

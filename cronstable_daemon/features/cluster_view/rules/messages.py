@@ -7,6 +7,7 @@ from typing import Any, Final
 from msgspec import Struct, ValidationError, convert, to_builtins
 
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.cluster_runs import Member
 from cronstable.model.runs import LiveRun, PendingRetry
 
 PAGE_BYTES: Final = 96 * 1024
@@ -53,11 +54,26 @@ class Sender(Struct, frozen=True):
     lifetime: Lifetime | None = None
     log_problem: str | None = None
     log_place: str | None = None
+    gives_way: bool = False
+    never_leads: bool = False
 
     @property
     def is_stopping(self) -> bool:
         """True if the daemon starts nothing more."""
         return self.lifetime is not None and self.lifetime.stopped_at is not None
+
+    def to_member(self, last_contact: float) -> Member:
+        """Return the sender as a member that is up."""
+        return Member(
+            self.name,
+            "up",
+            self.address,
+            self.version,
+            last_contact,
+            drained=self.drained,
+            gives_way=self.gives_way,
+            never_leads=self.never_leads,
+        )
 
 
 class SharedWait(Struct, frozen=True, array_like=True, tag="w"):

@@ -198,7 +198,7 @@ class Replica:
             self._follow_peers()
         for observer in self.observers:
             observer.on_update(update)
-        member = Member(sender.name, "up", sender.address, sender.version, now.wall - age, drained=sender.drained)
+        member = sender.to_member(now.wall - age)
         self.members[sender.name] = replace(member, status="stopped") if update.stopped else member
         self._updates[sender.name] = structs.replace(update, changes=(), waits=None)
         self._deadlines[sender.name] = now.boot - age + update.valid_for

@@ -60,10 +60,21 @@ class SelfDescription:
         loaded = self._loaded
         address = find_web_address(loaded.config.sections.get("web", {}).get("listen"), loaded.hostname)
         lifetime = Lifetime(self._started_at, self.stopped_at, self.formed_at, self._idle_after)
-        drained = self._own.is_drained
-        problem = self._log_stores.problem
-        place = self._log_stores.place
-        return Sender(loaded.node, self._instance, __version__, address, self.term, drained, lifetime, problem, place)
+        cluster = loaded.config.cluster
+        elects = cluster is not None and cluster.elect_leader
+        return Sender(
+            loaded.node,
+            self._instance,
+            __version__,
+            address,
+            self.term,
+            drained=self._own.is_drained,
+            lifetime=lifetime,
+            log_problem=self._log_stores.problem,
+            log_place=self._log_stores.place,
+            gives_way=elects and bool(loaded.config.unrunnable_jobs),
+            never_leads=loaded.never_leads,
+        )
 
     def read_waits(self) -> View:
         """Return this node's waiting attempts, pools and retries."""

@@ -62,6 +62,7 @@ class StoreFeed:
         self._writer = self._share_call(self._write)
         self._loader = self._share_call(self._load_outdated)
         self._answered = True
+        self._unreadable_at = -math.inf
         self._has_stopped = False
         self._written = Cursor()
         self._waits_written = 0
@@ -82,11 +83,20 @@ class StoreFeed:
         """True if the last read succeeded and none is hanging."""
         return self._answered and not self.reader.is_slow
 
+    @property
+    def may_have_missed_updates(self) -> bool:
+        """True during an outage of the store, and until the other nodes have had their usual time to write again."""
+        if not self._answered:
+            return True
+        return self._clock.now().boot < self._unreadable_at + MISSED_UPDATES * IDLE_INTERVAL
+
     def tick(self, *, has_retries: bool) -> None:
         """Write and read the stream if that is due. Call this every ``BUSY_INTERVAL``.
 
         A node with retries always reads, because a manual run on another node may do their work.
         """
+        if not self.readable:
+            self._unreadable_at = self._clock.now().boot
         due = IDLE_INTERVAL - BUSY_INTERVAL / 2
         if self._replica.live() or self._unconfirmed or self._writer.age > due:
             self._writer.request()
@@ -173,6 +183,7 @@ class StoreFeed:
         found = await self._state.read_after(STREAM, self._after, KEPT)
         self._answered = found is not None
         if found is None:
+            self._unreadable_at = self._clock.now().boot
             return
         if self._after and len(found) >= KEPT:
             self._outdated |= dict.fromkeys(self._loaded.jobs)  # Unread updates may have been trimmed.

@@ -51,7 +51,8 @@ class ActionLog(RunObserver):
             self._log.info("%s", line, extra={ATTRIBUTE: wording.list_log_fields(action, command, outcome)})
             # The children of a paused job are not paused themselves.
             affected = [] if action.kind == "pause" else wording.list_affected(outcome)
-            self._store(replace(action, jobs=tuple(dict.fromkeys((*action.jobs, *affected)))))
+            named = wording.list_changed(action, outcome)
+            self._store(replace(action, jobs=tuple(dict.fromkeys((*named, *affected)))))
         return outcome
 
     def record_reload(self) -> None:

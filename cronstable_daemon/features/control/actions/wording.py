@@ -129,6 +129,17 @@ def _describe_done(command: Command, done: Done) -> str | None:
     return detail
 
 
+def list_changed(action: Action, outcome: CommandOutcome | None) -> tuple[str, ...]:
+    """Return the named jobs, without those that a resume or an unmute has found with nothing to end.
+
+    If that leaves none, all stay, because no job would list the action.
+    """
+    if action.kind not in ("resume", "unmute") or not isinstance(outcome, Done):
+        return action.jobs
+    ended = {each.job for each in outcome.replaced}
+    return tuple(job for job in action.jobs if job in ended) or action.jobs
+
+
 def list_affected(outcome: CommandOutcome | None) -> list[str]:
     """Return the jobs that a command has rerun or given up, including the descendants."""
     return [*(each.job for each in _list_reruns(outcome)), *outcome.blocked] if isinstance(outcome, Done) else []

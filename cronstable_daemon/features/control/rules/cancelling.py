@@ -1,6 +1,6 @@
 """The messages of a cancellation, and the outcome that the nodes' answers give."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
@@ -8,6 +8,7 @@ from cronstable.model.cluster_runs import Cancelled, CancelReport
 from cronstable.model.job import Job
 from cronstable.model.open_run import needs_repeat
 from cronstable.model.runs import LiveRun, Trigger
+from cronstable.plugin.contract.commands import CancelRun
 from cronstable_daemon.refusals.codes import Code, Refusal
 
 
@@ -18,10 +19,36 @@ class AskWork(Struct, frozen=True, tag="work"):
 
 
 class Work(Struct, frozen=True):
-    """The ids of a job's active runs and waiting retry on a node. ``is_per_node``: each node runs it for itself."""
+    """The ids of a job's active runs and waiting retry on a node. ``is_per_node``: each node runs it for itself.
+
+    ``started`` has the item of ``ids`` for each run that has started, by run id. A node of 2.10 does not send it.
+    """
 
     ids: tuple[str, ...]
     is_per_node: bool
+    started: dict[str, str] | None = None
+
+    def select(self, command: CancelRun, published: Collection[str]) -> tuple[str, ...]:
+        """Return the ids that the command covers. ``published`` has the runs that the node has last shared."""
+        if command.runs is None:
+            return self.ids
+        if self.started is None:
+            return self._select_by_published(set(command.runs), published, pending=command.pending)
+        named = {self.started[run] for run in command.runs if run in self.started}
+        if command.pending:
+            named |= set(self.ids).difference(self.started.values())
+        return tuple(sorted(named))
+
+    def _select_by_published(self, runs: set[str], published: Collection[str], *, pending: bool) -> tuple[str, ...]:
+        """A retry has the id of its first attempt. So take all ids, unless the node has shared another run.
+
+        A run that it has started within the last moment is not shared yet, and can then be cancelled too.
+        """
+        named = tuple(each for each in self.ids if each in runs)
+        if named and not pending:
+            return named
+        is_unchanged = runs.issuperset(published) and (pending or bool(published))
+        return self.ids if is_unchanged else named
 
 
 class AskCancel(Struct, frozen=True, tag="cancel"):

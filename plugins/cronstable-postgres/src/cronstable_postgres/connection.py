@@ -164,7 +164,8 @@ async def _open_first(attempts: Sequence[ConnDict]) -> Connection:
 def describe_error(error: Exception) -> str:
     """Return an error as one line, without the statement and its values."""
     primary = error.diag.message_primary if isinstance(error, psycopg.Error) else None
-    text = " ".join((primary or str(error)).split())
+    lines = (" ".join(line.split()) for line in (primary or str(error)).splitlines())
+    text = "; ".join(filter(None, lines))  # libpq puts its hint on a further line, with no full stop before it.
     needs_setup = isinstance(error, psycopg.errors.InsufficientPrivilege | psycopg.errors.UndefinedTable)
     return f"{text}; {SETUP_HINT}" if needs_setup else text
 

@@ -125,6 +125,7 @@ async def test_summary_counts_jobs_and_names_the_next(serve: Any, host: Any, mak
     async with serve() as call:
         reply = await call("GET", "/summary")
     assert reply.json == {
+        "troubles": [],
         "to_repair": 1,
         "version": "2.0.0",
         "node_name": "node-a",

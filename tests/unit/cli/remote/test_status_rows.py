@@ -8,7 +8,7 @@ import pytest
 from cronstable_daemon.builtin.web.documents.job_state import add_states
 from cronstable_daemon.cli.remote.history.runs import _is_wanted, _summarise, format_run
 from cronstable_daemon.cli.remote.list_status import _build_status_table, _format_status
-from cronstable_daemon.cli.remote.status_summary import _join_store_errors, format_summary
+from cronstable_daemon.cli.remote.status_summary import format_summary
 
 SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
 
@@ -94,7 +94,8 @@ def test_an_error_of_both_stores_is_named_once(error, lines):
         "cluster-store": "the cluster's store fails: refused",
         "state-store": f"the state store fails: {error}",
     }
-    assert len(_join_store_errors(conditions)) == lines
+    summary = {"conditions": [{"reason": reason, "message": text} for reason, text in conditions.items()]}
+    assert sum("fails" in cell.text for cell in format_summary(summary, [])) == lines
 
 
 def skipped(reason, detail):
