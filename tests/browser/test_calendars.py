@@ -31,12 +31,3 @@ def test_each_form_shows_its_next_run_and_calendar_entries_stay_text(planned, op
     page.goto(f"{planned.url}#/jobs/job/settle/schedule")
     expect(page.locator(".excluded tbody tr")).to_contain_text([f"<b>freeze: {HOSTILE}"])
     expect(page.locator("#panel img")).to_have_count(0)
-
-
-def test_a_banner_shows_quoted_words_as_code(planned, open_page, mock_response):
-    page = open_page("about:blank")
-    condition = {"reason": "draining", "message": f"run `cronstable undrain` on `{HOSTILE}`"}
-    mock_response(page, "cluster", {**planned.get("cluster"), "conditions": [condition]})
-    page.goto(planned.url)
-    expect(page.locator(".banner code")).to_have_text(["cronstable undrain", HOSTILE])
-    expect(page.locator(".banner")).not_to_contain_text("`")

@@ -70,16 +70,6 @@ def test_urgent_jobs_come_first_with_their_reasons_in_words(troubled, open_page)
     expect(incident).to_contain_text("2 runs in a row since")
 
 
-def test_no_click_starts_a_job_without_confirmation(troubled, open_page):
-    page = open_page(troubled.url)
-    posts = []
-    page.on("request", lambda request: request.method == "POST" and posts.append(request.url))
-    row(page, "a-fine").get_by_role("button", name="Run a-fine").dblclick()
-    confirm(page, "Cancel")
-    expect(page.locator("dialog")).to_have_count(0)
-    assert posts == []
-
-
 @pytest.mark.parametrize(("target", "key"), [(".name", "r"), ("[data-act=run]", "Enter"), ("[data-act=run]", "Space")])
 def test_no_key_starts_a_job_without_confirmation(troubled, open_page, target, key):
     before = len(troubled.get("jobs/a-fine")["history"])

@@ -132,13 +132,16 @@ def test_a_job_is_muted_on_its_page_and_unmuted_from_the_selection(node: Any, op
     page.get_by_label("Note").fill("<b>upgrade</b>")
     page.get_by_role("dialog").get_by_role("button", name="Mute").click()
     expect(page.locator("#drawer .pause")).to_contain_text(re.compile("Muted until .*: <b>upgrade</b>"))
+    expect(page.locator("#drawer").get_by_role("button", name="Unmute")).to_be_focused()
     job = node.get("jobs/a")
     assert (job["paused"], job["muted"]["note"]) == (None, "<b>upgrade</b>")
     page.keyboard.press("Escape")
-    expect(row(page, "a")).to_contain_text("muted")
+    expect(row(page, "a")).to_contain_text("muted until")
+    page.locator("[data-filter=muted]").click()
+    expect(page.locator(".rows .name")).to_have_text(["a"])
     row(page, "a").get_by_role("checkbox").check()
     page.get_by_role("group", name="Selected jobs").get_by_role("button", name="Unmute").click()
-    expect(row(page, "a")).not_to_contain_text("muted")
+    expect(page.locator(".rows .name")).to_have_count(0)
     assert "muted" not in node.get("jobs/a")
 
 

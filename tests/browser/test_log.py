@@ -142,6 +142,8 @@ def test_an_error_in_the_middle_of_a_long_log_is_found_by_keyboard(open_view):
     expect(page.locator(".line.now .content")).to_have_text("row 19990")
     page.get_by_label("Search the log").fill("row 1999[56]")
     expect(page.locator(".found")).to_have_text("2 of 2 lines of those shown")
+    page.get_by_label("Search the log").fill("^row [56]$")
+    expect(page.locator(".found")).to_have_text("0 lines of those shown")
     page.locator(".lines").press("Home")
     expect(find_line(page, 1)).to_be_in_viewport()
     page.locator(".lines").press("End")

@@ -160,7 +160,13 @@ def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_facto
         expect(page.locator(".c-name .name")).to_have_text(["m-other", "n-other", "z-charge", "a-mail"])
         page.goto(f"{node.url}#/timeline")
         page.locator('[data-job="z-charge"] .f-repaired').click()
-        expect(page.get_by_role("group", name="This occurrence")).to_contain_text("confirmed by anonymous")
+        card = page.get_by_role("group", name="This occurrence")
+        expect(card).to_contain_text(re.compile(f"confirmed {re.escape(HOSTILE)}.*interrupted.*confirmed by anonymous"))
+        history = node.get("jobs/z-charge/runs")
+        expect(page.locator(".log-status")).to_contain_text(history["runs"][1]["run_id"])
+        assert (history["stats"]["total"], history["stats"]["success"]) == (1, 0)
+        page.get_by_role("tab", name="Why").click()
+        expect(page.locator("#panel .decisions")).to_contain_text(f"confirmed by anonymous: {HOSTILE}")
         assert ((tmp_path / "done").read_text().split(), injected(page)) == (["charge", "mail"], [None, 0])
         page.close()  # It would outlive its node.
 
@@ -277,8 +283,8 @@ def test_the_list_of_runs_is_filtered_by_pattern_outcome_and_time(nights, open_p
     jobs = page.get_by_role("table", name="Runs of all jobs").get_by_role("rowheader")
     page.get_by_label("Job", exact=True).fill("seen-[ic]*")
     expect(jobs).to_have_text(["seen-charge", "seen-invoice"] * 3)
-    page.get_by_label("Until").fill(f"{nights.friday:%Y-%m-%dT%H:%M}")  # A skip counts for the time that it was due.
-    expect(jobs).to_have_text(["seen-charge"])
+    page.get_by_label("Until").fill(f"{nights.friday:%Y-%m-%dT%H:%M}")  # A skip or a late run counts when it was due.
+    expect(jobs).to_have_text(["seen-charge", "seen-invoice"])
     page.get_by_label("Until").fill("")
     page.get_by_label("Since").fill(f"{nights.friday + timedelta(days=1):%Y-%m-%dT%H:%M}")
     expect(jobs).to_have_count(5)

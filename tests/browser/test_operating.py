@@ -106,22 +106,22 @@ def test_a_click_on_a_member_survives_a_refresh(daemons, open_page, mock_respons
     expect(page).to_have_url(f"{a.url}elsewhere/#/cluster")
 
 
-def test_an_outage_is_one_banner_and_an_unconfirmed_pause_says_so(pair, open_page, mock_response):
+def test_an_outage_leaves_room_on_a_phone_and_an_unconfirmed_pause_says_so(pair, open_page, mock_response):
     _, b = pair
     page = open_page("about:blank", size=(390, 844))
     cause = "connection refused; " * 20
-    conditions = [
-        {"reason": f"{name}-store", "message": f"the {name} store fails: {cause}"} for name in ("cluster", "state")
-    ]
-    mock_response(page, "cluster", {**b.get("cluster"), "quorate": False, "conditions": conditions})
+    troubles = [{"reason": "cluster-store", "severity": "error", "message": f"the cluster's store fails: {cause}"}]
+    mock_response(page, "summary", {**b.get("summary"), "troubles": troubles})
+    mock_response(page, "cluster", {**b.get("cluster"), "quorate": False})
     mock_response(page, "pause", {"confirmed": False, "message": "this node only"})
     page.goto(b.url)
-    banner = re.compile(r"^No contact with the filesystem store: [^.]*\. (?:[Cc]onnection refused\W*){20}$")
-    expect(page.locator(".banner")).to_have_text([banner])
+    expect(page.locator(".banner")).to_contain_text(cause)
     assert page.locator("#banners").bounding_box()["height"] < 100
     page.get_by_role("button", name="Pause export").click()
     confirm(page, "Pause")
     expect(page.locator("#toasts")).to_have_text("Pause of export: this node only")
+    page.get_by_role("link", name="Cluster").click()
+    expect(page.locator("dt:text-is('Held by') + dd")).to_have_text("unknown")
 
 
 def test_a_start_is_forced_into_a_full_pool_and_an_occurrence_is_rerun(daemons, open_page, page_errors):

@@ -119,6 +119,7 @@ def test_a_remembered_user_repairs_ten_failures_in_four_taps_and_then_a_selectio
     expect(page.locator("#drawer .content")).to_contain_text("503 Service Unavailable")
     page.get_by_role("button", name="Show all to repair").tap()  # tap 2
     expect(page.locator(".group h2")).to_have_text(["10 jobs failed: exit 3"])
+    expect(page.locator(".group .error-line")).to_have_text("…: api.example.org answers 503 Service Unavailable")
     expect(page.locator("[data-name=export] .error-line")).to_contain_text("<b>Unauthorized</b>")
     assert page.evaluate(OVERFLOWING) == []
     if AXE.exists():

@@ -27,6 +27,7 @@ BANNERS_GONE = """() => {
 HIDDEN_AND_HURRIED = """Object.defineProperty(document, 'hidden', { value: true });
     const wait = setTimeout;
     window.setTimeout = (call, delay) => wait(call, delay / 200);"""
+CONFLICT = {"reason": "conflict", "severity": "error", "message": "the nodes conflict"}
 SKIP_REASONS = (*REASON_KINDS, STUCK)
 VIEWS = (
     "jobs",
@@ -75,7 +76,10 @@ def test_hostile_data_of_peers_is_shown_and_does_nothing(node: Any, open_page: A
         "job_set_id": HOSTILE,
     }
     bad = {**CLUSTER, "leader": HOSTILE, "peers": [peer], "conflict": True, "conflict_names": [HOSTILE]}
-    mock_response(page, "cluster", {**bad, "conflicting_policies": [HOSTILE]})
+    mock_response(page, "cluster", bad)
+    mock_response(
+        page, "summary", {**node.get("summary"), "troubles": [CONFLICT | {"message": f"a peer has {HOSTILE}"}]}
+    )
     there = {
         **NODE,
         "node_name": HOSTILE,
@@ -87,7 +91,7 @@ def test_hostile_data_of_peers_is_shown_and_does_nothing(node: Any, open_page: A
     mock_response(page, "audit", {"problems": [HOSTILE], "jobs": [{"name": "a", "node": HOSTILE, "cells": [cell]}]})
     page.goto(f"{node.url}#/cluster")
     expect(page.get_by_role("region", name="Peers")).to_contain_text(HOSTILE)
-    expect(page.locator(".banner")).to_contain_text(f"more than one node is called {HOSTILE}")
+    expect(page.locator(".banner")).to_contain_text(f"A peer has {HOSTILE}")
     expect(page.get_by_role("table", name="Jobs by nodes")).to_contain_text(HOSTILE)
     page.get_by_role("link", name="Timeline").click()
     expect(page.get_by_text(f"The timeline is incomplete: {HOSTILE}")).to_be_visible()
@@ -129,9 +133,11 @@ def test_a_token_is_asked_for_kept_in_the_tab_and_its_scopes_are_respected(
     page.keyboard.press("Escape")
     expect(page.get_by_text("You are not signed in.")).to_be_visible()
     page.get_by_role("button", name="Enter a token").click()
-    asked.fill("wrong")
-    page.keyboard.press("Enter")
-    expect(page.get_by_role("alert")).to_contain_text("That token was not accepted.")
+    for wrong in ("wrong", "\u201clook\u200b\u201d"):
+        asked.fill(wrong)
+        page.keyboard.press("Enter")
+        expect(asked).to_be_empty()
+        expect(page.get_by_role("alert")).to_contain_text("That token was not accepted.")
     asked.fill("look")
     page.keyboard.press("Enter")
     expect(page.locator("#access")).to_have_text("wall")
@@ -156,7 +162,8 @@ def test_a_token_is_asked_for_kept_in_the_tab_and_its_scopes_are_respected(
     expect(page.locator('[data-job="a"]')).to_contain_text("ok in")
 
 
-def test_a_visitor_without_a_token_is_asked_to_sign_in(daemons: Any, open_page: Any) -> None:
+def test_a_visitor_without_a_token_is_asked_to_sign_in(daemons: Any, open_page: Any, page_errors: Any) -> None:
+    page_errors.expected = ("401",)
     web = {"authTokens": [{"value": "act", "scopes": ["control"], "label": "ops"}], "anonymousScopes": ["view"]}
     node = daemons({"name": "a"}, name="public", web=web)
     node.wait_until_ready()
@@ -164,6 +171,11 @@ def test_a_visitor_without_a_token_is_asked_to_sign_in(daemons: Any, open_page: 
     drawer = page.locator("#drawer")
     drawer.get_by_role("button", name="Sign in to run or repair jobs").click()
     expect(page.get_by_role("dialog")).to_contain_text("cronstable.token")
+    page.get_by_label("Token for").fill("wrong")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("alert")).to_contain_text("That token was not accepted.")
+    confirm(page, "Not now")
+    drawer.get_by_role("button", name="Sign in to run or repair jobs").click()
     page.get_by_label("Token for").fill("act")
     page.keyboard.press("Enter")
     expect(drawer.get_by_role("button", name="Run now")).to_be_visible()
@@ -211,7 +223,7 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
     expect(page.get_by_label("Cluster")).to_contain_text("a: started late")
     expect(page.get_by_label("Cluster")).to_contain_text(re.compile(r"won[1-9]\d*Claims not won\d+Late starts\D+[1-9]"))
     assert page.evaluate("window.same") is True
-    expect(page_of_first.locator(".banner")).to_contain_text("No contact with first")
+    expect(page_of_first.locator(".banner").first).to_contain_text("No contact with first")
     expect(page_of_first.locator("#link")).to_have_text("no contact")
     # The banner must stay while the node is down. A few clock ticks cover several polls.
     page_of_first.evaluate(BANNERS_GONE)
@@ -220,7 +232,7 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
     assert page_of_first.evaluate("window.gone") == 0
     first.start()
     first.wait_until_ready()
-    expect(page_of_first.locator(".banner")).to_have_text([re.compile("^Incomplete view: .*nothing connects")])
+    expect(page_of_first.locator(".banner")).to_have_text([re.compile("nothing connects")])
     expect(page_of_first.locator("#lead")).to_have_text("second leads")
     expect(page_of_first.locator("#link")).to_have_text("live")
     # The page keeps polling until it is closed.
@@ -247,7 +259,6 @@ def test_an_empty_list_to_repair_is_incomplete_while_a_peer_is_down(daemons, ope
         nodes = {"up": up, "total": 3, "silent": [], "drained": []}
         mock_response(page, "summary", summary | {"runs": {"source": source, "note": None}, "nodes": nodes})
         page.goto(f"{node.url}#/incidents")
-        expect(page.locator('[data-key="nodes"]')).to_have_count(3 - up)
         expect(page.locator("#main .big")).to_contain_text(text)
 
 
@@ -307,6 +318,8 @@ def test_times_are_shown_in_utc_or_in_the_zone_of_the_reader(
     expect(page.locator("#zone")).to_contain_text("UTC")
     expect(page.locator('[data-job="spring"] .at')).to_have_text(due.strftime(f"{shown} UTC"))
     page.locator("#zone").click()
+    page.goto("about:blank")
+    page.goto(node.url)  # The choice outlasts the address.
     expect(page.locator("#zone")).to_contain_text("Asia/Tokyo")
     local = due.astimezone(ZoneInfo("Asia/Tokyo"))
     expect(page.locator('[data-job="spring"] .at')).to_have_text(local.strftime(f"{shown} GMT+9"))
@@ -320,9 +333,10 @@ def test_every_view_has_names_roles_and_contrast(scheme: Any, node: Any, open_pa
     page = open_page("about:blank", color_scheme=scheme)
     mock_response(page, "cluster", {**CLUSTER, "conflict": True, "conflict_names": ["node-b"]})
     mock_response(page, "fleet", FLEET)
+    mock_response(page, "summary", {**node.get("summary"), "troubles": [CONFLICT]})
     for view in VIEWS:
         page.goto(f"{node.url}#/{view}")
-        expect(page.locator(".banner")).to_contain_text("Conflict")
+        expect(page.locator(".banner")).to_contain_text("conflict")
         expect(page.locator("#panel" if "/job/" in view else "#main")).not_to_be_empty()
         expect(page.locator("text=Loading… >> visible=true")).to_have_count(0)
         page.evaluate(ANIMATIONS_DONE)

@@ -18,7 +18,7 @@ def test_a_link_signs_in_and_leaves_no_token_behind(daemons: Any, open_page: Any
     page.goto(f"{node.url}#/jobs/job/a")
     expect(page.locator("#drawer").get_by_role("button", name="Run now")).to_be_visible()
     page.goto(f"{node.url}#token=wrong")
-    expect(page.get_by_role("dialog")).to_contain_text("your token is not accepted")
+    expect(page.get_by_role("dialog")).to_contain_text("That token was not accepted")
     page.goto(f"{node.url}#token=a+b/c=")
     expect(page.locator("#access")).to_have_text("ops")
     entries = page.context.new_cdp_session(page).send("Page.getNavigationHistory")["entries"]

@@ -92,7 +92,9 @@ def test_the_scope_start_offers_only_a_start_and_never_force(open_as, page_error
     page.keyboard.press("r")
     expect(page.get_by_role("dialog").get_by_role("button")).to_have_text(["Cancel", "Run"])
     confirm(page)
-    expect(page.locator("#toasts")).to_contain_text("pool db is full")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("pool db is full")
+    expect(page.get_by_role("dialog").get_by_role("button")).to_have_text(["Cancel", "Run"])
+    confirm(page, "Cancel")
     expect(page.get_by_role("dialog")).to_have_count(0)
     page.get_by_role("link", name="To repair").click()
     page.locator('[data-name="web-own"] .name').first.click()
@@ -114,7 +116,7 @@ def test_a_token_that_may_not_view_gets_an_explanation(open_as):
 def test_a_job_lists_who_has_done_what_and_why(teams, open_as):
     teams.request("POST", "jobs/web-sync/pause", {"by": HOSTILE, "note": "migration"})
     who = f"by ops (as “{HOSTILE}”, unverified)"
-    page = open_as("web", "#/jobs/job/web-sync/details")
+    page = open_as("web", "#/jobs/job/web-sync/actions")
     expect(page.locator("#drawer .pause")).to_contain_text(f"{who}: migration")
     newest = page.get_by_role("list", name="Actions").get_by_role("listitem").first
     expect(newest).to_contain_text(f"Pause {who}")
@@ -130,7 +132,7 @@ def test_a_job_lists_who_has_done_what_and_why(teams, open_as):
     page.locator("#drawer").get_by_role("button", name="Rerun…").click()
     page.get_by_label("Reason (optional)").fill("disk replaced")
     confirm(page, "Rerun")
-    expect(newest).to_contain_text(re.compile(r"Rerun by web · for \S+ZReason: disk replaced"))
+    expect(newest).to_contain_text(re.compile(r"Rerun by web · for [\d-]+ [\d:]+ UTCReason: disk replaced"))
 
 
 def test_an_incomplete_list_of_actions_says_so(open_as, mock_response):
@@ -144,11 +146,13 @@ def test_a_revoked_token_is_forgotten_with_all_that_it_has_shown(teams, open_as,
     page_errors.expected = ("401", "net::ERR_")  # the reload restarts the web service
     page = open_as("guest")
     expect(page.locator('[data-job="db-dump"]')).to_be_visible()
+    page.keyboard.press("?")
+    expect(page.get_by_role("dialog")).to_contain_text("Keys")
     config = yaml.safe_load(teams.config.read_text())
     config["web"]["authTokens"].pop()
     teams.write(**config)
     teams.signal(signal.SIGHUP)
-    expect(page.get_by_role("dialog")).to_contain_text("You are signed out, because your token is not accepted.")
+    expect(page.locator("dialog")).to_have_text([re.compile("You are signed out, because your token is not accepted.")])
     expect(page.locator(".banner, #lead:visible, #link:visible")).to_have_count(0)  # No node is blamed.
     expect(page.locator("main")).not_to_contain_text("db-dump")
     assert page.evaluate("localStorage.getItem('cronstable-token:/')") is None

@@ -70,6 +70,11 @@ def test_a_failure_is_no_longer_red_once_a_later_night_has_made_up_for_it(site, 
     rerun(site, "twice", NIGHT + timedelta(days=1))
     expect(cell).to_have_class("fate f-recovered")
     expect(page.locator(".totals")).to_have_text("2 due: 1 ok, 1 made up for")
+    cells = page.locator(".key :is(.f-recovered, .f-done)")
+    assert len({*cells.evaluate_all("(cells) => cells.map((cell) => getComputedStyle(cell).backgroundColor)")}) == 2
+    cell.click()
+    expect(page.get_by_role("group", name="This occurrence")).to_contain_text("A later run has made up for it")
+    expect(page.locator("#drawer .title")).to_contain_text("now ok")
     page.get_by_role("button", name="Only not done").click()
     expect(page.locator(".empty")).to_have_text("Later runs made up for all that is not done.")
 

@@ -1,7 +1,7 @@
 // The actions on a job's page: who has done what to it, when and why.
 
 import { h, renderDim, renderHint, renderMessage } from "./dom.js";
-import { capitalize, formatCaller, renderTime } from "./format.js";
+import { capitalize, formatCaller, renderTime, renderTimedMessage } from "./format.js";
 
 const TONES = { done: "good", refused: "bad" };
 
@@ -18,9 +18,15 @@ function renderAction({ at, node, action, forced, detail, patterns, caller, by, 
   return h(
     "li",
     { class: tone },
-    h("p", {}, what, caller && ` by ${formatCaller(caller, by)}`, detail && renderDim(` · ${detail}`)),
+    h(
+      "p",
+      {},
+      what,
+      caller && ` by ${formatCaller(caller, by)}`,
+      detail && renderDim(renderTimedMessage(` · ${detail}`)),
+    ),
     reason && h("p", {}, `Reason: ${reason}`),
-    h("p", {}, h("span", { class: `chip ${tone}` }, outcome), result && renderMessage(`: ${result}`)),
+    h("p", {}, h("span", { class: `chip ${tone}` }, outcome), result && renderTimedMessage(`: ${result}`)),
     renderHint(renderTime(at), ` on ${node}`, patterns.length > 0 && `, for ${patterns.join(", ")}`),
   );
 }

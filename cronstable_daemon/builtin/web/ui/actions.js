@@ -1,6 +1,8 @@
 // What the buttons do to jobs. Each action asks first, sends its command and shows the answer.
 
 import { jobPath } from "./api.js";
+import { cancelSeen } from "./cancelling.js";
+import { holdClicks } from "./clicks.js";
 import {
   askAnyway,
   askCancel,
@@ -15,40 +17,56 @@ import {
   askRun,
   askShorten,
   nameSome,
+  showStartNodes,
 } from "./dialogs.js";
-import { h, renderButton, renderIcon, setText } from "./dom.js";
 import { capitalize, formatCount } from "./format.js";
 import { canCancel } from "./health.js";
 import { Confirming, Repairing } from "./incidents/repairing.js";
+import { showFailure, showProgress, showStoppable, showToast } from "./toasts.js";
 
 const MAX_NAME_BYTES = 6_000; // a request to pause jobs takes about 7 KiB of names
 const MAX_PAUSE_SECONDS = 2_592_000;
-const PROGRESS_AFTER_MS = 300;
 
 export class JobActions {
   #model;
   #api;
+  #underWay = new Set();
 
   constructor(model, api) {
     this.#model = model;
     this.#api = api;
   }
 
+  /** Carry out the method `action`, unless the same one still waits for the node or for the user. */
+  async do(action, ...args) {
+    const key = JSON.stringify([action, args]);
+    if (this.#underWay.has(key)) return;
+    this.#underWay.add(key);
+    holdClicks(); // The answer may replace the button, or move another one to its place.
+    try {
+      await this[action](...args);
+    } finally {
+      this.#underWay.delete(key);
+    }
+  }
+
   /** Start a manual run, or repeat an `earlier` one. A job with an undone occurrence offers its rerun first. */
   async run(name, earlier = null) {
     const job = this.#model.jobs.get(name);
     if (this.#isRefused("mayStart") || !job) return;
+    // A job that runs only on other nodes also counts as disabled here.
+    if (!job.enabled) return showToast(`${name} is disabled${job.onNodes ? " on this node" : ""}`, "error");
     const undone = !earlier && job.next_repair && this.#model.mayRepair(job.next_repair) ? job.next_repair : null;
-    const body = await askRun(
-      job,
-      this.#model.isBalanced ? "one of the nodes" : this.#getNodeName(),
-      earlier ?? {},
-      undone,
-    );
-    if (body === "rerun") await this.repair(undone);
-    else if (body) await this.#start(name, body);
+    if (job.start_on && !this.#model.isBalanced) {
+      const members = this.#model.members.filter(({ node }) => job.start_on.includes(node));
+      return showStartNodes(name, members);
+    }
+    const node = this.#model.isBalanced ? "one of the nodes" : this.#getNodeName();
+    const answer = await askRun(job, node, earlier ?? {}, undone, (body) => this.#start(name, body));
+    if (answer === "rerun") await this.repair(undone);
   }
 
+  /** Return the text of a refusal, if the form must show it. */
   async #start(name, body) {
     // Without a new key, the node would start only one run for a scheduled time.
     const headers = body.scheduledAt ? { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") } : {};
@@ -65,12 +83,12 @@ export class JobActions {
       if (!error?.body[field]) continue;
       const isForce = key === "force";
       const refusal = error.body.values?.cause || error.message; // The question replaces the advice.
-      if (isForce && !this.#model.rights.mayControl) return showToast(`${name}: ${refusal}`, "error");
+      if (isForce && !this.#model.rights.mayControl) return refusal;
       if (!(await askAnyway(question, isForce ? refusal : `not started yet: ${refusal}`))) return;
       query.set(key, value);
       ({ response, error } = await start());
     }
-    if (error) return showFailure(name, error);
+    if (error) return explainFormFailure(name, error);
     const text = `Started ${name} (run ${response.run_id})`;
     if (response.warning && !response.overlaps) showToast(`${text}: ${response.warning}`, "doubt");
     else showToast(text);
@@ -101,11 +119,10 @@ export class JobActions {
     // A forced rerun can cover more descendants.
     const exact = force ? await send(`Looking up ${name}…`, { ...body, dryRun: true }) : plan;
     if (exact.error) return showFailure(name, exact.error);
-    const answer = await askRerun(name, { ...exact.response, repeats: force }, this.#model.jobs);
-    if (!answer) return;
-    const { error } = await send(`Rerunning ${name}…`, { ...body, ...answer });
-    if (error) showFailure(name, error);
-    else showToast(`Rerunning ${name}`);
+    await askRerun(name, { ...exact.response, repeats: force }, this.#model.jobs, async (answer) => {
+      const { error } = await send(`Rerunning ${name}…`, { ...body, ...answer });
+      return error ? explainFormFailure(name, error) : showToast(`Rerunning ${name}`);
+    });
   }
 
   /** Return the node of a run or of the job's incident, if each node runs the job for itself. */
@@ -118,21 +135,20 @@ export class JobActions {
   async rerunListed(names) {
     if (this.#isRefused()) return;
     const repairing = new Repairing(this.#api, names);
-    const { toast, text, stop } = createStopToast(repairing);
     try {
       const plan = await showProgress("Planning…", repairing.fetchPlan());
       const answer = await askReruns(plan);
       if (!answer || !plan.queues.length) return;
-      document.getElementById("toasts").append(toast);
-      const report = (ended, all) => setText(text, `Rerunning: ${ended} of ${all} ended. Keep this page open.`);
-      const { to_repair: left } = await repairing.carryOut(plan, answer.reason, report);
+      const rest = await showStoppable(repairing, (report) =>
+        repairing.carryOut(plan, answer.reason, (ended, all) => report(`Rerunning: ${ended} of ${all} ended`)),
+      );
       const [refusal] = repairing.refused;
-      if (left) showToast(`${left} still to repair${refusal ? `. ${refusal.join(": ")}` : ""}`, "doubt");
+      const reason = refusal ? `. ${refusal.join(": ")}` : "";
+      if (!rest) showToast(describeStop(repairing.count()), "doubt");
+      else if (rest.to_repair) showToast(`${rest.to_repair} still to repair${reason}`, "doubt");
       else showToast(`Repaired ${formatCount(plan.to_repair, "occurrence")}`);
     } catch (error) {
       showFailure("Rerun", error);
-    } finally {
-      stop();
     }
   }
 
@@ -140,22 +156,19 @@ export class JobActions {
   async confirmListed(names) {
     if (this.#isRefused()) return;
     const confirming = new Confirming(this.#api, names);
-    const { toast, text, stop } = createStopToast(confirming);
     try {
       const answer = await askConfirmations(await showProgress("Planning…", confirming.fetchPlan()));
       if (!answer?.queues) return;
-      document.getElementById("toasts").append(toast);
       const all = answer.queues.flat().length;
-      const report = (count) => setText(text, `Confirming: ${count} of ${all}. Keep this page open.`);
-      const { to_repair: left, problems } = await confirming.carryOut(answer, report);
+      const { to_repair: left, problems } = await showStoppable(confirming, (report) =>
+        confirming.carryOut(answer, (count) => report(`Confirming: ${count} of ${all}`)),
+      );
       const doubts = [...confirming.warnings, ...problems].slice(0, 1);
       if (left) doubts.unshift(`${left} still to repair`);
       const done = `Confirmed ${formatCount(confirming.count, "occurrence")}`;
       showToast([done, ...doubts].join("; "), doubts.length ? "doubt" : "ok");
     } catch (error) {
       showFailure(`Stopped after ${formatCount(confirming.count, "confirmation")}`, error);
-    } finally {
-      stop();
     }
   }
 
@@ -190,13 +203,15 @@ export class JobActions {
     const send = (verb, body) => showProgress(`${verb} ${name}…`, this.#model.act([name], path, { ...keys, ...body }));
     const plan = await send("Looking up", { dryRun: true });
     if (plan.error) return plan.error.status === 409 && onRefusal ? onRefusal() : showFailure(name, plan.error);
-    const answer = await ask(name, plan.response, this.#model.rights.name, this.#model.jobs.get(name)?.timezone);
-    if (!answer) return;
-    const { response, error } = await send(subject.succeeded ? "Confirming" : "Dismissing", answer);
-    if (error) return showFailure(name, error);
-    for (const child of response.blocks) this.#model.invalidate(child);
-    if (response.warning) showToast(`${describe(response)}: ${response.warning}`, "doubt");
-    else showToast(describe(response));
+    const record = async (answer) => {
+      const { response, error } = await send(subject.succeeded ? "Confirming" : "Dismissing", answer);
+      if (error) return explainFormFailure(name, error);
+      for (const child of response.blocks) this.#model.invalidate(child);
+      if (response.warning) showToast(`${describe(response)}: ${response.warning}`, "doubt");
+      else showToast(describe(response));
+    };
+    const zone = this.#model.jobs.get(name)?.timezone;
+    await ask(name, plan.response, { who: this.#model.rights.name, zone, send: record });
   }
 
   /** Return true, and say so, if a manual run of a job that runs on every node belongs to another node. */
@@ -215,9 +230,11 @@ export class JobActions {
     }
     const answer = await askCancel(job, this.#getNodeName());
     if (!answer) return;
-    const path = jobPath(name, `/cancel${answer.allNodes ? "?allNodes=true" : ""}`);
-    const request = this.#model.act([name], path, answer.reason ? { reason: answer.reason } : null);
-    const { response, error } = await showProgress(`Cancelling ${name}…`, request);
+    const { response, error } = await showProgress(`Cancelling ${name}…`, cancelSeen(this.#model, job, answer));
+    if (error?.body.code === "not-running") {
+      const cause = job.running_on ? "that run has ended" : "that attempt no longer waits";
+      return showToast(`${name}: ${cause}, so nothing was cancelled`, "doubt");
+    }
     if (error) return showFailure(name, error);
     const nodes = (response.nodes ?? []).map(({ node }) => node).join(", ");
     const text = `Cancelled ${name}${nodes && ` on ${nodes}`}`;
@@ -231,27 +248,28 @@ export class JobActions {
     const plans = this.#planPause(names, "pause", { durationSeconds: MAX_PAUSE_SECONDS });
     const paused = names.map((name) => this.#model.jobs.get(name)).filter((job) => job?.paused);
     const present = paused.find((job) => job.paused.protected_until) ?? paused[0];
-    const body = await askPause(
-      describeJobs(names),
-      plans.then(describeBlocked),
-      this.#model.rights.mayProtect,
-      present,
-    );
-    if (body) await this.#changePause(names, "pause", body, ["Pausing", "Paused"]);
+    const send = (body) => this.#changePause(names, "pause", body, ["Pausing", "Paused"]);
+    await askPause(describeJobs(names), plans.then(describeBlocked), this.#model.rights.mayProtect, present, send);
   }
 
   async resume(...names) {
-    if (!this.#isRefused()) await this.#changePause(names, "resume", {}, ["Resuming", "Resumed"]);
+    await this.#end(names, "resume", ["Resuming", "Resumed"]);
   }
 
   async mute(...names) {
     if (this.#isRefused()) return;
-    const body = await askMute(describeJobs(names));
-    if (body) await this.#changePause(names, "mute", body, ["Muting", "Muted"]);
+    await askMute(describeJobs(names), (body) => this.#changePause(names, "mute", body, ["Muting", "Muted"]));
   }
 
   async unmute(...names) {
-    if (!this.#isRefused()) await this.#changePause(names, "unmute", {}, ["Unmuting", "Unmuted"]);
+    await this.#end(names, "unmute", ["Unmuting", "Unmuted"]);
+  }
+
+  /** End pauses or mutes. That has no form which could show a refusal. */
+  async #end(names, verb, words) {
+    if (this.#isRefused()) return;
+    const refusal = await this.#changePause(names, verb, {}, words);
+    if (refusal) showToast(`${describeJobs(names)}: ${refusal}`, "error");
   }
 
   /** Return the answers of a dry run. The real request shows any error. */
@@ -260,7 +278,7 @@ export class JobActions {
     return Promise.all(splitNames(names).map(send));
   }
 
-  /** Pause, resume, mute or unmute jobs, and say how far the command has reached. */
+  /** Pause, resume, mute or unmute jobs, and say how many it has changed. Return the text of a refusal, if any. */
   async #changePause(selected, verb, body, [doing, done]) {
     const names = selected.filter((name) => !this.#model.jobs.get(name)?.removed);
     if (!names.length) return showToast(`${describeJobs(selected)}: not in this node's configuration`, "error");
@@ -269,19 +287,22 @@ export class JobActions {
     if (shortened.length && !(await askShorten(verb, shortened))) return;
     const accepted = shortened.length ? plans.map((each) => each.warning) : [];
     const send = (jobs) => this.#model.act(jobs, verb, { ...body, jobs });
-    let [count, answer, failure] = [0, {}, null];
+    let [sent, changed, answer, failure] = [0, 0, {}, null];
     for (const part of splitNames(names)) {
       const { response, error } = await showProgress(`${doing} ${describeJobs(names)}…`, send(part));
       failure = error;
       if (error) break;
       if (response.warning && !accepted.includes(response.warning)) showToast(capitalize(response.warning), "doubt");
-      count += part.length;
+      sent += part.length;
+      changed += response.count;
       if (answer.confirmed !== false) answer = response;
     }
-    const subject = describeJobs(names.slice(0, count));
-    if (count && answer.confirmed === false) showToast(`${capitalize(verb)} of ${subject}: ${answer.message}`, "doubt");
-    else if (count) showToast(`${done} ${subject}${answer.message ? `; ${answer.message}` : ""}`);
-    if (failure) showFailure(describeJobs(names.slice(count)), failure);
+    if (!sent) return explainFormFailure(describeJobs(names), failure);
+    const subject = names.length === 1 ? names[0] : formatCount(changed, "job");
+    if (answer.confirmed === false) showToast(`${capitalize(verb)} of ${subject}: ${answer.message}`, "doubt");
+    else if (changed) showToast(`${done} ${subject}${answer.message ? `; ${answer.message}` : ""}`);
+    else showToast(`Nothing to ${verb} for ${describeJobs(names)}`);
+    if (failure) showFailure(describeJobs(names.slice(sent)), failure);
   }
 
   /** Return true, and say why, if the user lacks a `right`. */
@@ -321,37 +342,14 @@ function describeJobs(names) {
   return names.length === 1 ? names[0] : `${names.length} jobs`;
 }
 
-function showFailure(subject, error) {
-  if (error.status === 0) showToast(`${subject}: ${error.message}; the command may have taken effect`, "doubt");
-  else showToast(`${subject}: ${error.message}`, error.status >= 500 ? "doubt" : "error");
+/** Return the text of a refusal, for the form that was refused. Any other failure may have had an effect. */
+function explainFormFailure(subject, error) {
+  if ([400, 409].includes(error.status)) return error.message;
+  showFailure(subject, error);
+  return null;
 }
 
-/** Return a `toast` for the progress of a plan, its `text`, and `stop`, which ends both the toast and the `work`. */
-function createStopToast(work) {
-  const text = h("span");
-  const stop = () => {
-    work.isStopped = true;
-    toast.remove();
-  };
-  const toast = h("p", { class: "toast" }, renderIcon("waiting"), text, renderButton(null, "Stop", stop));
-  return { toast, text, stop };
-}
-
-/** Show `text` until `request` is answered, and return the answer. */
-async function showProgress(text, request) {
-  const toast = h("p", { class: "toast" }, renderIcon("waiting"), text);
-  const timer = setTimeout(() => document.getElementById("toasts").append(toast), PROGRESS_AFTER_MS);
-  return request.finally(() => {
-    clearTimeout(timer);
-    toast.remove();
-  });
-}
-
-/** Show a message. An "error" stays longer. A "doubt" about a command's effect stays until it is closed. */
-function showToast(text, kind = "ok") {
-  const toast = h("p", { class: `toast ${kind}` }, renderIcon(kind === "ok" ? "ok" : "warn"), text);
-  const close = () => toast.remove();
-  if (kind === "doubt") toast.append(renderButton("close", "Close", close, { iconOnly: true, quiet: true }));
-  else setTimeout(close, kind === "error" ? 10_000 : 4_000);
-  document.getElementById("toasts").append(toast);
+function describeStop({ ended, active, unsent }) {
+  const rest = active ? ` ${formatCount(active, "rerun")} had started and will go on, with any children.` : "";
+  return `Stopped: ${formatCount(unsent, "occurrence")} not started, ${ended} ended.${rest}`;
 }

@@ -1,5 +1,7 @@
 // The page's address: #/VIEW/job/NAME/TAB/RUN, followed by options such as ?filter=failing.
 
+import { h } from "./dom.js";
+
 /** Return the path and the options of the address. */
 export function parseAddress() {
   const [path, ...query] = location.hash.split("?");
@@ -28,4 +30,9 @@ export function setOptions(changes) {
     else options.delete(name);
   }
   history.replaceState(null, "", formatAddress(path, options));
+}
+
+/** Return a link to the current view on another node. */
+export function renderNodeLink({ address }, text) {
+  return h("a", { href: `${address}/${location.hash}` }, text);
 }

@@ -1,11 +1,11 @@
 // The client for this node's HTTP API: authenticated requests, ETag caching and event streams.
 
-
 const REQUEST_TIMEOUT_MS = 10_000;
 const COMMAND_TIMEOUT_MS = 35_000; // a command may wait for other nodes
 const STREAM_TIMEOUT_MS = 45_000; // the node sends a ping every 15 s
 const RECONNECT_DELAYS_MS = [250, 500, 1000, 2000, 5000];
 const TOKEN_KEY = "cronstable-token";
+const UNTRIED_KEY = "cronstable-token-is-untried"; // it outlasts the reload after a sign-in
 const PROXY_REFUSAL = "you are no longer signed in at the proxy";
 
 /** A failed request. `body` holds the fields of the response.
@@ -42,15 +42,26 @@ export class Api extends EventTarget {
     return localStorage.getItem(this.#deviceKey) !== null;
   }
 
+  /** True if this tab has got a token that the node has not accepted yet. */
+  get isTokenUntried() {
+    return sessionStorage.getItem(UNTRIED_KEY) !== null;
+  }
+
+  noteTokenWorks() {
+    sessionStorage.removeItem(UNTRIED_KEY);
+  }
+
   /** Keep a token for this tab, or with `remember` for all tabs until `forgetToken`. */
   keepToken(token, remember) {
     this.forgetToken();
+    sessionStorage.setItem(UNTRIED_KEY, "");
     if (remember) localStorage.setItem(this.#deviceKey, token);
     else sessionStorage.setItem(TOKEN_KEY, token);
   }
 
   forgetToken() {
     sessionStorage.removeItem(TOKEN_KEY);
+    sessionStorage.removeItem(UNTRIED_KEY);
     localStorage.removeItem(this.#deviceKey);
     this.#cache.clear();
   }
@@ -133,7 +144,7 @@ export class Api extends EventTarget {
       Accept: "application/json",
       "X-Requested-With": "cronstable",
       ...headers,
-      ...(token ? { "X-Cronstable-Token": token } : {}),
+      ...(token ? { "X-Cronstable-Token": toHeaderValue(token) } : {}),
     };
     let response;
     try {
@@ -154,6 +165,11 @@ export class Api extends EventTarget {
     if (failure.status === 401 && token === this.token) this.dispatchEvent(new Event("unauthorized"));
     throw failure;
   }
+}
+
+/** Escape what fetch would refuse to send, such as a pasted curly quote. The node then refuses the wrong token. */
+function toHeaderValue(token) {
+  return token.toWellFormed().replace(/[^ -~]/gu, encodeURIComponent);
 }
 
 /** Return the ApiError that a response stands for, or null. */

@@ -1,7 +1,7 @@
 // Charts: the CPU and memory use on a job's page, and the sparklines of recent runs.
 
 import { h, renderDim, renderHint, renderScrollRegion, renderTable, svg } from "./dom.js";
-import { formatBytes, formatDuration, formatTime, getRunState, renderTime } from "./format.js";
+import { formatBytes, formatDuration, formatTime, nameRow, renderTime } from "./format.js";
 
 const WIDTH = 600;
 const HEIGHT = 80;
@@ -96,7 +96,7 @@ export function renderSparkline(history, limit = 20) {
 }
 
 function renderBar(run, index, longest) {
-  const kind = getRunState(run);
+  const kind = nameRow(run);
   const x = index * BAR_WIDTH;
   const took = run.duration === null ? "" : `, ${formatDuration(run.duration)}`;
   const title = svg("title", {}, SKIP_WORDS[kind] ?? kind + took);
@@ -116,7 +116,7 @@ function renderBar(run, index, longest) {
 function describeRuns(runs) {
   const counts = {};
   for (const run of runs) {
-    const kind = getRunState(run);
+    const kind = nameRow(run);
     counts[kind] = (counts[kind] ?? 0) + 1;
   }
   const parts = Object.entries(counts).map(([kind, count]) => `${count} ${SKIP_WORDS[kind] ?? kind}`);

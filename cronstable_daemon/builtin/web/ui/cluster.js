@@ -1,5 +1,6 @@
 // The Cluster view: the members, this node's role, quorum, lease and peers, and the jobs on each node.
 
+import { renderNodeLink } from "./address.js";
 import {
   h,
   renderCard,
@@ -7,12 +8,13 @@ import {
   renderDim,
   renderHint,
   renderIcon,
+  renderMessage,
   renderScrollRegion,
   renderTable,
   updateTree,
 } from "./dom.js";
 import { FleetTable } from "./fleet.js";
-import { formatAge, formatSpan, getRunState, now, renderTime } from "./format.js";
+import { capitalize, formatAge, formatSpan, getRunState, now, renderTime } from "./format.js";
 
 const PEER_STATUSES = {
   self: ["ok", "good", "this node"],
@@ -110,7 +112,7 @@ function renderClusterCards(model) {
   if (cluster.error) return [renderBackendError(cluster.error)];
   return [
     renderRole(model),
-    cluster.lease ? renderLease(cluster.lease) : null,
+    cluster.lease ? renderLease(cluster) : null,
     cluster.claims ? renderClaims(cluster) : null,
     renderHistory(model),
     cluster.lease ? null : renderPeers(cluster.peers),
@@ -134,7 +136,11 @@ function renderRole(model) {
     ["Job set", renderJobSetId(cluster.job_set_id)],
   ];
   const details = renderDetails(rows.filter(([, value]) => value));
-  return renderCard("Role", tone, h("p", { class: "big" }, renderIcon(icon), text), details);
+  const troubles = model.summary?.troubles ?? [];
+  const notes = troubles
+    .filter(({ severity }) => severity === "note")
+    .map(({ message }) => renderHint(renderMessage(`${capitalize(message)}.`)));
+  return renderCard("Role", tone, h("p", { class: "big" }, renderIcon(icon), text), notes, details);
 }
 
 function describeQuorum({ quorate, lease, peers, quorum, cluster_size: size }) {
@@ -143,8 +149,9 @@ function describeQuorum({ quorate, lease, peers, quorum, cluster_size: size }) {
   return `${quorate ? "yes" : "no"}: ${agreeing} of ${size} nodes agree, and ${quorum} must`;
 }
 
-function renderLease(lease) {
-  const rows = Object.entries(lease)
+function renderLease({ lease, quorate }) {
+  // Without the store, the node has only the holder and the expiry from before the outage.
+  const rows = Object.entries(quorate ? lease : { ...lease, holder: "unknown", expiry: null })
     .filter(([, value]) => value !== null)
     .map(([name, value]) => [LEASE_LABELS[name] ?? name, name === "expiry" ? formatExpiry(value) : formatValue(value)]);
   return renderCard("The leader's lease", "", renderDetails(rows));
@@ -201,22 +208,6 @@ function renderPeer(peer) {
   );
 }
 
-/** Return the banner text for a conflict between nodes. */
-export function describeConflict(cluster) {
-  const text = [];
-  if (cluster.conflict_names?.length) text.push(`more than one node is called ${cluster.conflict_names.join(", ")}`);
-  if (cluster.conflicting_sizes?.length) {
-    text.push(`other nodes count ${cluster.conflicting_sizes.join(", ")} members, this one ${cluster.cluster_size}`);
-  }
-  if (cluster.conflicting_policies?.length) text.push(cluster.conflicting_policies.join(", "));
-  return text.join("; ");
-}
-
-/** Return a link to the current view on another node. */
-export function renderNodeLink({ address }, text) {
-  return h("a", { href: `${address}/${location.hash}` }, text);
-}
-
 /** Behind a load balancer, the members may have come from another node than the other cards. */
 function renderMembers(members, isBalanced) {
   const renderRow = (member) => {
@@ -226,7 +217,7 @@ function renderMembers(members, isBalanced) {
       {},
       h("th", { scope: "row" }, member.node, member.self && !isBalanced ? renderDim(" (this node)") : null),
       h("td", {}, h("span", { class: `chip ${tone}` }, renderIcon(icon), member.status)),
-      h("td", {}, member.role ?? "–"),
+      h("td", {}, describeMemberRole(member)),
       h("td", {}, member.address ? renderNodeLink(member, member.address) : "–"),
       h("td", {}, member.version ?? "–"),
       h("td", {}, formatContact(member.last_contact)),
@@ -234,6 +225,12 @@ function renderMembers(members, isBalanced) {
   };
   const props = { class: "plain stacked", "aria-label": "Members" };
   return renderCard("Members", "wide", renderTable(MEMBER_COLUMNS, members.map(renderRow), props));
+}
+
+function describeMemberRole({ role, status, drained, gives_way: givesWay, never_leads: neverLeads }) {
+  if (status !== "up") return role ?? "–";
+  const words = [role, drained && "drained", givesWay && "gives way", neverLeads && "never leads"];
+  return words.filter(Boolean).join(", ") || "–";
 }
 
 function formatContact(iso) {

@@ -1,6 +1,8 @@
 // Modal dialogs. The native <dialog> element traps the focus and closes on Escape.
 
-import { h, renderButton, renderHint, renderMessage } from "./dom.js";
+import { renderNodeLink } from "./address.js";
+import { holdClicks } from "./clicks.js";
+import { h, renderButton, renderHint, renderMessage, setChildren } from "./dom.js";
 import { capitalize, formatCount, formatTime, getRunState, isInterrupted, renderDue, renderTime } from "./format.js";
 import { listRunningNodes } from "./health.js";
 import { describePause } from "./job/about.js";
@@ -12,43 +14,69 @@ const MAX_PLAN_LINES = 200;
 /** Show a dialog. Resolves to the result of `answer` if it is confirmed, or to null if it is dismissed.
  *
  * With `cautious`, the focus starts on the `no` button, so that a repeated Enter confirms nothing.
- * `better` is a choice that is recommended over `yes`. It has an `icon`, a `text`, and the `value` to resolve to. */
-export function showDialog({ title, body, yes, no = "Cancel", danger, cautious, better, answer = () => true }) {
-  return new Promise((resolve) => {
-    const previousFocus = document.activeElement;
-    const label = h("h2", { id: "dialog-title" }, title);
-    let result = null;
-    const end = () => dialog.close();
-    const submit = (event) => {
-      event.preventDefault();
-      result = answer();
-      if (result !== null) end();
-    };
-    const close = () => {
-      dialog.remove();
-      if (previousFocus?.isConnected) previousFocus.focus();
-      resolve(result);
-    };
-    const noButton = no ? renderButton(null, no, end, { quiet: true, autofocus: cautious }) : null;
-    const choose = () => {
-      result = better.value;
-      end();
-    };
-    const betterButton = better ? renderButton(better.icon, better.text, choose, { class: "primary" }) : null;
-    const yesButton = h("button", { type: "submit", class: danger ? "danger" : !better && "primary" }, yes);
-    const buttons = h("div", { class: "buttons" }, noButton, betterButton, yesButton);
-    const form = h(
-      "form",
-      { method: "post", on: { submit } },
-      label,
-      h("div", { class: "dialog-body" }, body),
-      buttons,
-    );
-    const dialog = h("dialog", { "aria-labelledby": "dialog-title", on: { close } }, form);
-    document.body.append(dialog);
-    dialog.showModal();
-    (form.querySelector("[autofocus]") ?? form.querySelector("[type=submit]")).focus();
-  });
+ * `better` is a choice that is recommended over `yes`. It has an `icon`, a `text`, and the `value` to resolve to.
+ * `send` gets the answer. If it returns the text of a refusal, the dialog opens again with that text and its values. */
+export async function showDialog({ send, ...question }) {
+  const { dialog, error, readResult } = createDialog(question);
+  for (;;) {
+    await keepOpen(dialog);
+    const result = readResult();
+    if (!send || result === null || result === question.better?.value) return result;
+    const refusal = await send(result);
+    if (!refusal) return result;
+    setChildren(error, renderMessage(`${capitalize(refusal)}.`));
+    error.hidden = false;
+  }
+}
+
+/** Dismiss all open dialogs. */
+export function closeDialogs() {
+  for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
+}
+
+/** Return the `dialog`, its place for an `error`, and `readResult`, which tells how it was last closed. */
+function createDialog({ title, body, yes, no = "Cancel", danger, cautious, better, answer = () => true }) {
+  let result = null;
+  const end = (value) => {
+    result = value;
+    holdClicks(); // The event `close` comes later, and the next tap may not wait for it.
+    dialog.close();
+  };
+  const submit = (event) => {
+    event.preventDefault();
+    const value = answer();
+    if (value !== null) end(value);
+  };
+  const noButton = no && renderButton(null, no, () => end(null), { quiet: true, autofocus: cautious });
+  const betterButton = better && renderButton(better.icon, better.text, () => end(better.value), { class: "primary" });
+  const yesButton = h("button", { type: "submit", class: danger ? "danger" : !better && "primary" }, yes);
+  const error = h("p", { class: "error", role: "alert", hidden: true });
+  const form = h(
+    "form",
+    { method: "post", on: { submit } },
+    h("h2", { id: "dialog-title" }, title),
+    h("div", { class: "dialog-body" }, error, body),
+    h("div", { class: "buttons" }, noButton, betterButton, yesButton),
+  );
+  const dialog = h("dialog", { "aria-labelledby": "dialog-title" }, form);
+  const readResult = () => {
+    const value = result;
+    result = null; // Escape sets no result.
+    return value;
+  };
+  return { dialog, error, readResult };
+}
+
+/** Open a dialog, and resolve once it has closed. */
+async function keepOpen(dialog) {
+  const previousFocus = document.activeElement;
+  document.body.append(dialog);
+  dialog.showModal();
+  holdClicks();
+  (dialog.querySelector("[autofocus]") ?? dialog.querySelector("[type=submit]")).focus();
+  await new Promise((resolve) => dialog.addEventListener("close", resolve, { once: true }));
+  dialog.remove();
+  if (previousFocus?.isConnected) previousFocus.focus();
 }
 
 /** Return the `elements` of a field for an optional reason, and `read`, which returns its part of a request body. */
@@ -60,11 +88,11 @@ function createReasonField() {
   };
 }
 
-/** Ask whether to start a job on `node`, and for its parameters. Resolves to the request body, "rerun" or null.
+/** Ask whether to start a job on `node`, and for its parameters. `send` gets the request body. It may resolve to "rerun".
  *
  * `earlier` is the run to repeat. Its `scheduled_at` is kept, and its parameters fill the form.
  * `undone` is a series whose rerun is offered first, or null. */
-export function askRun(job, node, earlier, undone) {
+export function askRun(job, node, earlier, undone, send) {
   const mustForce = isInterrupted(earlier);
   const [scheduledAt, given] = [earlier.scheduled_at, earlier.param_values ?? earlier.params];
   const fields = (job.params ?? []).map((param, index) => createField(param, given?.[param.name], index));
@@ -87,6 +115,7 @@ export function askRun(job, node, earlier, undone) {
     better: undone && { icon: "again", text: "Rerun…", value: "rerun" },
     danger: mustForce,
     cautious: !fields.length || Boolean(undone),
+    send,
     answer: () => ({
       ...(scheduledAt && { scheduledAt }),
       ...(fields.length && { params: params() }),
@@ -129,16 +158,27 @@ function createField({ name, default: usual, choices, description, secret }, giv
   return { name, input, hint, label: h("label", { for: id }, name) };
 }
 
+/** Say where a job can be started, because this node never leads. `members` are the nodes that can. */
+export function showStartNodes(name, members) {
+  const renderNode = (member) => h("li", {}, member.address ? renderNodeLink(member, member.node) : member.node);
+  const remedy = members.length ? "Start it on one of these nodes:" : "No node that can start it is known to be up.";
+  const body = [
+    h("p", {}, `It follows the leader, and this node never leads. ${remedy}`),
+    h("ul", {}, members.map(renderNode)),
+  ];
+  return showDialog({ title: `${name} cannot start on this node`, body, yes: "Close", no: null });
+}
+
 /** Ask whether to start a job against the node's `refusal`. */
 export function askAnyway(title, refusal) {
   const body = h("p", {}, `${capitalize(refusal)}.`);
   return showDialog({ title, body, yes: "Run anyway", danger: true, cautious: true });
 }
 
-/** Ask whether to repeat the occurrences of a dry run. Resolves to {reason}, or to null.
+/** Ask whether to repeat the occurrences of a dry run. `send` gets {reason}.
  *
  * With `repeats`, the first has or may have succeeded. */
-export function askRerun(name, { node, occurrences, spared = [], warning, repeats: mustForce }, jobs) {
+export function askRerun(name, { node, occurrences, spared = [], warning, repeats: mustForce }, jobs, send) {
   const [first, ...later] = occurrences;
   const nameStatus = (outcome) => (outcome === "pending" ? "waiting" : getRunState({ outcome }));
   const describe = ({ job, scheduled_at: at, status, detail, text }) => [
@@ -166,7 +206,7 @@ export function askRerun(name, { node, occurrences, spared = [], warning, repeat
   ];
   const yes = mustForce ? "Rerun anyway" : "Rerun";
   const title = `Rerun ${nameJob({ job: name, node })}?`;
-  return showDialog({ title, body, yes, danger: mustForce, cautious: true, answer: reason.read });
+  return showDialog({ title, body, yes, danger: mustForce, cautious: true, answer: reason.read, send });
 }
 
 /** Show the answer of GET /audit/repair-plan, and ask whether to carry it out. Resolves to {reason}, or to null. */
@@ -244,8 +284,8 @@ function nameJob({ job, node }) {
   return node ? `${job} on ${node}` : job;
 }
 
-/** Ask why the occurrences of a dry run are given up. `who` is the user's label. Resolves to {reason}, or null. */
-export function askDismiss(name, { dismissed, count, blocks, warning }, who, zone) {
+/** Ask why the occurrences of a dry run are given up. `who` is the user's label. `send` gets {reason}. */
+export function askDismiss(name, { dismissed, count, blocks, warning }, { who, zone, send }) {
   const renderSeries = ({ first, last, count: length, text }) => {
     const end = length > 1 ? [" to ", renderDue(last, zone)] : null;
     return h("li", {}, renderDue(first, zone), end, ` (${text})`);
@@ -257,19 +297,19 @@ export function askDismiss(name, { dismissed, count, blocks, warning }, who, zon
     blocks.length ? h("p", {}, `What it blocks is given up with it: ${blocks.join(", ")}.`) : null,
     renderHint("A forced rerun can still do the work."),
   ];
-  return askReason(`Dismiss ${formatCount(count, "occurrence")} of ${name}?`, facts, warning, who);
+  return askReason(`Dismiss ${formatCount(count, "occurrence")} of ${name}?`, facts, warning, who, send);
 }
 
 /** Like `askDismiss`, for a job's incident. */
-export function askDismissIncident(name, { incident, warning }, who) {
+export function askDismissIncident(name, { incident, warning }, { who, send }) {
   const facts = [
     incident && h("p", {}, renderMessage(`${capitalize(incident)}.`)),
     h("p", {}, "This ends the alert, and a job that is held runs again at its next time. No occurrence is given up."),
   ];
-  return askReason(`Dismiss the failure of ${name}?`, facts, warning, who);
+  return askReason(`Dismiss the failure of ${name}?`, facts, warning, who, send);
 }
 
-function askReason(title, facts, warning, who) {
+function askReason(title, facts, warning, who, send) {
   const props = { id: "dismiss-reason", autofocus: true, required: true, maxlength: 300, autocomplete: "off" };
   const reason = h("input", { ...props, pattern: ".*\\S.*", "aria-describedby": "dismiss-help" });
   const record = `The history keeps the reason${who ? `, under the name ${who}` : ""}.`;
@@ -283,12 +323,13 @@ function askReason(title, facts, warning, who) {
       h("p", { id: "dismiss-help", class: "dim" }, record),
     ],
     yes: "Dismiss",
+    send,
     answer: () => ({ reason: reason.value.trim() }),
   });
 }
 
-/** Ask whether the occurrence of a dry run has succeeded. `who` is the user's label. Resolves to {reason}, or null. */
-export function askConfirm(name, { dismissed: [{ first, text }], blocks, warning }, who, zone) {
+/** Ask whether the occurrence of a dry run has succeeded. `who` is the user's label. `send` gets {reason}. */
+export function askConfirm(name, { dismissed: [{ first, text }], blocks, warning }, { who, zone, send }) {
   const reason = h("input", { id: "confirm-reason", autofocus: true, maxlength: 300, autocomplete: "off" });
   return showDialog({
     title: `Has ${name} succeeded?`,
@@ -301,24 +342,27 @@ export function askConfirm(name, { dismissed: [{ first, text }], blocks, warning
       reason,
     ],
     yes: "Confirm as succeeded",
+    send,
     answer: () => ({ reason: reason.value.trim() }),
   });
 }
 
-/** Ask whether to cancel a job's runs. Resolves to {allNodes, reason}, or to null. */
+/** Ask whether to cancel the runs that the entry `job` lists. Resolves to {allNodes, reason}, or to null. */
 export function askCancel(job, node) {
   const nodes = listRunningNodes(job);
   const effect = job.runner
-    ? `The ${job.runner} runner is asked to end its active runs.`
-    : "Its active runs get SIGTERM, then SIGKILL after killTimeout.";
+    ? `The ${job.runner} runner is asked to end this work.`
+    : "The command gets SIGTERM, then SIGKILL after killTimeout.";
   const isPerNode = Boolean(job.nodes) && nodes.some((other) => other !== node);
+  const renderRun = ({ run_id: run, node: place, started_at: start }) =>
+    h("li", {}, "Run ", h("code", {}, run), job.runs_source && ` on ${place}`, ", started ", renderTime(start));
   const everywhere = h("input", { type: "checkbox", checked: true });
   const reason = createReasonField();
   return showDialog({
     title: `Cancel ${job.name}?`,
     body: [
-      job.runs_source && nodes.length ? h("p", {}, `It is running on ${nodes.join(", ")}.`) : null,
-      nodes.length ? h("p", {}, `${effect} They are neither reported nor retried.`) : null,
+      job.running_on && h("ul", {}, job.running_on.map(renderRun)),
+      nodes.length ? h("p", {}, `${effect} A cancelled run is neither reported nor retried.`) : null,
       job.retry || job.queued ? h("p", {}, `Its ${job.retry ? "waiting retry" : "queued run"} is dropped.`) : null,
       job.waiting?.length ? h("p", {}, "Its waiting attempts are cancelled.") : null,
       isPerNode ? h("label", {}, everywhere, ` on all nodes, not only on ${node}`) : null,
@@ -327,6 +371,7 @@ export function askCancel(job, node) {
     yes: job.retry && !nodes.length ? "Cancel the retry" : "Cancel the run",
     no: "Keep it",
     danger: true,
+    cautious: true,
     answer: () => ({ allNodes: isPerNode && everywhere.checked, ...reason.read() }),
   });
 }
@@ -339,10 +384,10 @@ const PAUSE_LENGTHS = [
   ["1 week", 604800],
 ];
 
-/** Ask for the length and note of a pause. Resolves to the request body, or to null.
+/** Ask for the length and note of a pause. `send` gets the request body.
  *
  * `blocked` is the promise of a text that names the jobs that stop too. `present` is a job that has a pause. */
-export function askPause(name, blocked, mayProtect, present) {
+export function askPause(name, blocked, mayProtect, present, send) {
   const fields = createLengthFields();
   const protect = h("input", { type: "checkbox", id: "pause-protect" });
   const protectText = "Protect it, so that a limited token cannot shorten or resume it";
@@ -358,18 +403,20 @@ export function askPause(name, blocked, mayProtect, present) {
       mayProtect ? h("label", { class: "check" }, protect, protectText) : null,
     ],
     yes: "Pause",
+    send,
     answer: () => ({ ...fields.read(), ...(protect.checked && { protect: true }) }),
   });
 }
 
-/** Ask for the length and note of a mute. Resolves to the request body, or to null. */
-export function askMute(name) {
+/** Ask for the length and note of a mute. `send` gets the request body. */
+export function askMute(name, send) {
   const fields = createLengthFields();
   const hint = "Runs go on, and their failures send no message. At the end, you are told what still fails.";
   return showDialog({
     title: `Mute ${name}`,
     body: [renderHint(hint), fields.elements],
     yes: "Mute",
+    send,
     answer: fields.read,
   });
 }

@@ -4,6 +4,7 @@ import { renderActionList } from "./action-list.js";
 import { jobPath } from "./api.js";
 import { OccurrenceCard } from "./audit/occurrence.js";
 import { renderResources } from "./charts.js";
+import { holdClicks } from "./clicks.js";
 import { h, renderButton, renderDim, renderLink, setChildren, setText, updateTree } from "./dom.js";
 import { hasFlow, renderFlow } from "./flow.js";
 import { capitalize } from "./format.js";
@@ -24,6 +25,7 @@ const TABS = {
 };
 const HEADINGS = { why: "Decisions", schedule: "Schedule", resources: "Resources", actions: "Actions" };
 const LATEST = "latest"; // in place of a run's id, the log follows the latest run even if an older one is to repair
+const COVERS_PAGE = window.matchMedia("(max-width: 61.99rem)"); // as in the style sheet
 const ROWS_PER_PAGE = 100;
 const ACTION_STORED_MS = 2_000; // a balancer may choose a node that does not see the newest action yet
 
@@ -38,6 +40,7 @@ export class Drawer {
   #subject = null; // a run's id in the log tab, or an occurrence's Unix seconds in the "why" tab
   #shown = null; // the result of #chooseShown that is on screen
   #card = null;
+  #settledFor = null; // the confirmation whose failed run the log shows
   #log = null;
   #previousFocus = null;
   #renderedKey = null;
@@ -46,6 +49,7 @@ export class Drawer {
   #rowLimit = ROWS_PER_PAGE;
   #startedRun = null; // from the job's latest event, which is newer than the model
   #showsAllRelatives = false;
+  #awaitsFirstRun = false;
 
   /** `actions` holds the callbacks that act on jobs and change the address. */
   constructor(element, model, api, actions) {
@@ -70,7 +74,9 @@ export class Drawer {
       return;
     }
     if (this.#element.hidden) this.#previousFocus = document.activeElement;
+    holdClicks(this.#element);
     this.#name = name;
+    this.#awaitsFirstRun = false;
     this.#renderedKey = null;
     this.#renderedReasons = this.#model.reasons;
     this.#element.hidden = false;
@@ -113,6 +119,7 @@ export class Drawer {
     this.#card = null;
     this.#name = null;
     this.#element.hidden = true;
+    if (COVERS_PAGE.matches) holdClicks();
     document.body.classList.remove("with-drawer");
     setChildren(this.#element);
     // The row may have been redrawn since the drawer opened.
@@ -136,28 +143,54 @@ export class Drawer {
       this.#renderedKey &&= "removed";
       return;
     }
+    const hasStarted = Boolean(job.running_on || job.last_run?.started_at);
+    const showsFirstRun = this.#awaitsFirstRun && hasStarted && this.#section === "details";
+    this.#awaitsFirstRun = !hasRuns(job);
+    if (showsFirstRun) return this.#actions.show(this.#name, "log");
     this.tick();
     const { rights } = this.#model;
     const inputs = [
       job.state,
       describeNodes(job),
       canCancel(job),
-      Boolean(job.paused),
-      Boolean(job.muted),
+      job.paused,
+      job.muted,
       job.enabled,
       rights,
       this.#mayRerun(job),
       Boolean(job.next_repair),
     ];
     const waits = this.#tab === "why" && job.waiting;
-    const key = JSON.stringify([inputs, waits, job.description, job.running_on?.flatMap((run) => run.handle ?? [])]);
+    const settings = this.#tab === "details" && [
+      job.command,
+      job.schedule,
+      job.retry,
+      job.pids,
+      job.params,
+      job.sla?.state,
+    ];
+    const handles = job.running_on?.flatMap((run) => run.handle ?? []);
+    const key = JSON.stringify([inputs, waits, settings, job.description, handles]);
     if (this.#renderedKey === key) return;
     const first = this.#renderedKey === null;
     this.#renderedKey = key;
-    setChildren(this.state, renderChip(job.state));
-    setChildren(this.buttons, rights.mayStart ? this.#renderActions(job) : renderRefusal(rights, this.#actions.signIn));
+    this.#drawButtons(rights.mayStart ? this.#renderActions(job) : renderRefusal(rights, this.#actions.signIn));
+    if (this.#tab === "details" && !first) this.refreshActions();
     // A history that was drawn before the job was known lacks its buttons.
-    if (this.#tab !== "log" && (!first || this.panel.textContent)) this.#loadTab();
+    else if (this.#tab !== "log" && (!first || this.panel.textContent)) this.#loadTab();
+  }
+
+  /** The focus goes to the button with the same purpose, or else to the title. */
+  #drawButtons(buttons) {
+    const focused = this.buttons.contains(document.activeElement) && document.activeElement;
+    const before = this.buttons.textContent;
+    // An unchanged button stays, because an open dialog gives the focus back to it.
+    const keep = (button) => [...this.buttons.children].find((old) => old.isEqualNode(button)) ?? button;
+    setChildren(this.buttons, [buttons].flat().filter(Boolean).map(keep));
+    if (before && before !== this.buttons.textContent) holdClicks(this.buttons);
+    if (!focused) return;
+    const successor = this.buttons.querySelector(`[data-act="${focused.dataset.act}"]`);
+    (successor ?? this.#element.querySelector("h2")).focus();
   }
 
   /** Update the line below the title, and follow another node's new run. Called once a second. */
@@ -166,12 +199,26 @@ export class Drawer {
     const job = this.#model.jobs.get(this.#name);
     if (!job) return;
     this.#drawAbout(job);
+    // The card may be about an earlier night, whose result is not the job's state.
+    const isEarlier = this.#card && !job.to_repair;
+    updateTree(this.state, [...(isEarlier ? [renderDim("now ")] : []), renderChip(job.state)]);
+    this.#openSettledLog();
     setText(this.summary, summarizeJob(job, this.#card !== null));
     const incidents = job.incident || job.undone ? this.#model.incidents.length : 0;
     this.others.hidden = incidents < 2;
     if (this.#tab === "why") this.#drawFlow(job);
     const newest = this.#startedRun ?? job.running_on?.at(-1).run_id ?? job.last_run?.run_id;
     if (job.runs_source) this.#log?.followRun(newest);
+  }
+
+  /** A confirmation has no output, so show that of the run which it has settled. */
+  #openSettledLog() {
+    const run = this.#card?.settledRun;
+    if (this.#tab !== "log" || run === undefined || this.#shown.run === this.#settledFor || !this.#log) return;
+    this.#settledFor = this.#shown.run;
+    this.#log.close();
+    this.#log = run && new Log(this.#api, this.#name, run);
+    setChildren(this.panel, this.#log?.open() ?? h("p", { class: "empty" }, "No run is known for this occurrence."));
   }
 
   #drawAbout(job) {
@@ -200,7 +247,7 @@ export class Drawer {
     else this.#loadTab();
   }
 
-  /** Update the list of actions, if it is shown, after the user has sent a command. */
+  /** Update the list of actions, if it is shown, after a command of this user or of another. */
   refreshActions() {
     const load = () => this.#name !== null && this.#tab === "details" && this.#loadTab();
     load();
@@ -235,9 +282,15 @@ export class Drawer {
     const needsRepair = Boolean(job.next_repair);
     const start = () => this.#actions.run(name);
     // A new run repairs nothing, so it stands back while there is a repair.
-    const run = job.enabled && !job.removed && renderButton("running", "Run now", start, { quiet: needsRepair });
+    const run =
+      job.enabled &&
+      !job.removed &&
+      renderButton("running", "Run now", start, { quiet: needsRepair, "data-act": "run" });
     if (!this.#model.rights.mayControl) return run;
-    const cancel = renderButton("stop", "Cancel", () => this.#actions.cancel(name), { class: "danger" });
+    const cancel = renderButton("stop", "Cancel", () => this.#actions.cancel(name), {
+      class: "danger",
+      "data-act": "cancel",
+    });
     if (job.removed) return cancel;
     const rerun = () => {
       const oldest = this.#model.jobs.get(name)?.undone?.series[0];
@@ -245,14 +298,15 @@ export class Drawer {
     };
     return [
       !needsRepair && run,
-      this.#mayRerun(job) && renderButton("again", "Rerun…", rerun, { class: needsRepair && "primary" }),
+      this.#mayRerun(job) &&
+        renderButton("again", "Rerun…", rerun, { class: needsRepair && "primary", "data-act": "rerun" }),
       canCancel(job) ? cancel : null,
       job.paused
-        ? renderButton("ok", "Resume", () => this.#actions.resume(name))
-        : renderButton("paused", "Pause…", () => this.#actions.pause(name)),
+        ? renderButton("ok", "Resume", () => this.#actions.resume(name), { "data-act": "pause" })
+        : renderButton("paused", "Pause…", () => this.#actions.pause(name), { "data-act": "pause" }),
       job.muted
-        ? renderButton("ok", "Unmute", () => this.#actions.unmute(name))
-        : renderButton("muted", "Mute…", () => this.#actions.mute(name)),
+        ? renderButton("ok", "Unmute", () => this.#actions.unmute(name), { "data-act": "mute" })
+        : renderButton("muted", "Mute…", () => this.#actions.mute(name), { "data-act": "mute" }),
       needsRepair && run,
     ];
   }
@@ -297,6 +351,7 @@ export class Drawer {
   /** Put the facts of the tab's run or occurrence above the tab. */
   #createCard() {
     this.#shown = this.#chooseShown();
+    this.#settledFor = null;
     const hasCard = Boolean(this.#shown.run || this.#shown.at);
     this.#card = hasCard ? new OccurrenceCard(this.#model, this.#api, this.#actions, this.#name, this.#shown) : null;
     const showLatest = () => {

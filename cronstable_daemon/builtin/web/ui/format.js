@@ -1,6 +1,6 @@
 // Formats times, durations and sizes. One time zone setting applies to the whole page.
 
-import { h, renderDim } from "./dom.js";
+import { h, renderDim, renderMessage } from "./dom.js";
 
 const zones = { utc: true };
 const skew = { ms: 0 }; // the node's clock minus the browser's
@@ -14,6 +14,7 @@ const TIME_FIELDS = {
   hourCycle: "h23",
 };
 const WEEKDAYS = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
+const ISO_TIME = /(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:Z|[+-]\d\d:\d\d))/;
 const formats = new Map();
 
 /** Return true if times are shown in UTC, and false for the browser's time zone. */
@@ -98,6 +99,14 @@ export function renderTime(at, text = null) {
   const other = zones.utc ? getLocalZone() : "UTC";
   const title = `${formatTime(at)}\n${formatTime(at, other)}`;
   return h("time", { datetime: new Date(at).toISOString(), title }, text ?? formatTime(at));
+}
+
+/** Like `renderMessage`, with each time in the selected zone. A time in a quoted command stays as it is. */
+export function renderTimedMessage(text) {
+  const showTimes = (words) =>
+    words.split(ISO_TIME).map((piece, index) => (index % 2 && Date.parse(piece) ? renderTime(piece) : piece));
+  const parts = renderMessage(text).flat();
+  return parts.map((part) => (typeof part === "string" ? showTimes(part) : part));
 }
 
 const UNITS = [
@@ -195,6 +204,11 @@ export function getRunState({ outcome, missed, skip_reason: reason, skip_detail:
   return missed ? "missed" : (OUTCOMES[outcome] ?? outcome ?? "running");
 }
 
+/** Return the word for a row of a list. The commands count a confirmation as ok, but it is no run. */
+export function nameRow(row) {
+  return row.confirmed ? "confirmed" : getRunState(row);
+}
+
 const FAIL_REASONS = [
   [/launch failed: /, "could not start"],
   [/^failsWhen=producesStderr/, "wrote to stderr"],
@@ -212,7 +226,7 @@ function isRunnerFailure({ handle, outcome, fail_reason: reason }) {
 /** Describe how a run ended, such as "ok", "exit 3", "wrote to stderr" or "killed after 30 min". */
 export function formatExit(run) {
   const [code, reason] = [run.exit_code ?? null, run.fail_reason ?? ""];
-  const state = getRunState(run);
+  const state = nameRow(run);
   if (run.skip_reason === "nothing-to-do") return `${state} (exit ${code})`;
   if (state !== "ok" && state !== "failed") return state;
   if (reason.startsWith("used more than")) return "out of memory";

@@ -114,8 +114,7 @@ export function nameAttempt({ attempt, trigger, run_id: runId, started_by: start
 }
 
 /** Return who started, cancelled or dismissed the run of a row, such as ["started by ops"]. */
-export function listPeople({ started_by: starter, cancelled_by: canceller, skip_reason: reason, ...row }) {
-  const isConfirmed = row.outcome === "success" && row.skip_detail;
-  const verb = reason === "dismissed" ? "dismissed" : isConfirmed ? "confirmed" : "started";
+export function listPeople({ started_by: starter, cancelled_by: canceller, skip_reason: reason, confirmed }) {
+  const verb = reason === "dismissed" ? "dismissed" : confirmed ? "confirmed" : "started";
   return [starter && `${verb} by ${starter}`, canceller && `cancelled by ${canceller}`].filter(Boolean);
 }

@@ -5,11 +5,12 @@ import { formatAddress, parseAddress, setOptions, takeToken } from "./address.js
 import { Api } from "./api.js";
 import { RunsView } from "./audit/runs.js";
 import { TimelineView } from "./audit/timeline.js";
-import { ClusterView, describeConflict, describeRole, renderNodeLink } from "./cluster.js";
-import { showKeys } from "./dialogs.js";
-import { h, renderButton, renderIcon, renderMessage, setChildren, setText, updateChildren } from "./dom.js";
+import { updateBanners } from "./banners.js";
+import { ClusterView, describeRole } from "./cluster.js";
+import { closeDialogs, showKeys } from "./dialogs.js";
+import { h, renderIcon, setChildren, setText, updateChildren } from "./dom.js";
 import { Drawer } from "./drawer.js";
-import { capitalize, formatAge, formatClock, getLocalZone, isUtc, now, renderTime, useUtc } from "./format.js";
+import { formatClock, getLocalZone, isUtc, now, useUtc } from "./format.js";
 import { IncidentReader } from "./incidents/reader.js";
 import { IncidentsView } from "./incidents/view.js";
 import { Model } from "./model.js";
@@ -21,7 +22,11 @@ import { TagMenu } from "./tags.js";
 const THEMES = ["auto", "light", "dark"];
 const VIEW_KEYS = { j: "jobs", i: "incidents", t: "timeline", r: "runs", c: "cluster", f: "fleet", s: "schedule" };
 const JOB_KEYS = { r: "run", c: "cancel", p: "togglePause" };
-const MILD_CONDITIONS = /-warning$|^drained$|^different-jobs$|^(peer-)?report-undelivered$/;
+const COMMANDS = [
+  ...["run", "rerun", "rerunListed", "confirmListed", "repair", "dismiss", "dismissIncident", "confirm"],
+  ...["cancel", "pause", "resume", "mute", "unmute"],
+];
+const ZONE_KEY = "cronstable-zone";
 const getElement = (id) => document.getElementById(id);
 
 const api = new Api();
@@ -30,20 +35,8 @@ const commands = new JobActions(model, api);
 const incidents = new IncidentReader(model, api);
 const tagMenu = new TagMenu(model, chooseTag);
 const actions = {
-  run: (name) => commands.run(name),
-  rerun: (name, earlier) => commands.rerun(name, earlier),
-  rerunListed: (names) => commands.rerunListed(names),
-  confirmListed: (names) => commands.confirmListed(names),
-  repair: (series) => commands.repair(series),
-  dismiss: (series) => commands.dismiss(series),
-  dismissIncident: (incident) => commands.dismissIncident(incident),
-  confirm: (occurrence) => commands.confirm(occurrence),
-  cancel: (name) => commands.cancel(name),
-  pause: (...names) => commands.pause(...names),
-  resume: (...names) => commands.resume(...names),
-  mute: (...names) => commands.mute(...names),
-  unmute: (...names) => commands.unmute(...names),
-  togglePause: (name) => (model.jobs.get(name)?.paused ? commands.resume(name) : commands.pause(name)),
+  ...Object.fromEntries(COMMANDS.map((name) => [name, (...args) => commands.do(name, ...args)])),
+  togglePause: (name) => commands.do(model.jobs.get(name)?.paused ? "resume" : "pause", name),
   handleKey: handleJobKey,
   navigate,
   close: () => navigate(current),
@@ -65,7 +58,7 @@ const drawer = new Drawer(getElement("drawer"), model, api, { ...actions });
 let current = null;
 let afterGKey = false;
 let asking = false;
-let hasTypedToken = false;
+let hasDeclinedSignIn = false;
 
 // -- routing: #/jobs, #/cluster, #/jobs/job/NAME/TAB, #/jobs/job/NAME/log/RUN, #/jobs/job/NAME/why/UNIX_SECONDS --
 
@@ -90,7 +83,7 @@ function route() {
   const { path, options } = parseAddress();
   const [, place, , job, tab, run] = path.split("/");
   const name = place === "fleet" ? "cluster" : place; // the table of jobs by nodes is a part of that view
-  applyZone(options.get("zone") !== "local");
+  applyZone((options.get("zone") ?? localStorage.getItem(ZONE_KEY)) !== "local");
   views.jobs.applyOptions(options);
   model.chooseTag(options.get("tag") ?? "");
   if (!model.isOpen) return showObstacle();
@@ -155,116 +148,8 @@ function drawViewLinks() {
   }
 }
 
-function renderLostContact({ summary, contact, members }) {
-  const others = members.filter((member) => !member.self && member.address);
-  return [
-    `No contact with ${summary?.node_name ?? "the node"} since `,
-    renderTime(contact.since),
-    `: ${contact.reason}. Retrying. The grey data is from that time.`,
-    others.length
-      ? h(
-          "p",
-          { class: "facts" },
-          "Other nodes:",
-          others.map((to) => renderNodeLink(to, to.node)),
-        )
-      : null,
-  ];
-}
-
-function renderDenial({ version, contact: { reason, since } }) {
-  return [
-    h("b", {}, `${capitalize(reason)}. `),
-    version > 0 && ["The grey data was fetched at ", renderTime(since), ". "],
-    renderButton(null, "Reload and sign in", () => location.reload()),
-  ];
-}
-
-function renderReloadError(reload) {
-  if (reload.faults) {
-    const errors = renderMessage(reload.faults);
-    return [h("b", {}, "Only a part of the configuration can be used."), " The other jobs run.", h("pre", {}, errors)];
-  }
-  return [
-    h("b", {}, "The configuration could not be reloaded"),
-    [" (", renderTime(reload.at, formatAge(reload.at)), "). "],
-    ["The configuration of ", renderTime(reload.last_success), " stays active."],
-    h("pre", {}, renderMessage(reload.error)),
-  ];
-}
-
-/** Return one banner's content for a lost quorum and failing stores. A cause that both stores share appears once. */
-function renderOutage(conditions, hasNoQuorum, { lease, backend }) {
-  const failures = ["cluster-store", "state-store"].map((reason) => conditions.get(reason)).filter(Boolean);
-  const [first, second] = failures.map((message) => message.slice(message.indexOf(": ") + 2));
-  const sentences = second && first === second ? [first] : failures;
-  const cause = lease ? `No contact with the ${backend} store` : "No quorum";
-  const heading = hasNoQuorum ? `${cause}: Leader jobs do not run on this node.` : `The ${backend} store fails.`;
-  const quorum = hasNoQuorum || sentences !== failures ? [h("b", {}, heading)] : [];
-  return [...quorum, ...sentences.map((text) => ` ${capitalize(text)}${/[.?]$/.test(text) ? "" : "."}`)];
-}
-
-function renderNodes({ up, total, silent }) {
-  const since = (at) => (at ? [" since ", renderTime(at)] : null);
-  const names = silent.map((each) => [`; ${each.node} silent`, since(each.since)]);
-  return [h("b", {}, `${up} of ${total} nodes up`), ...names];
-}
-
-/** Return the banners that apply now, by key. Each has a `body`, and may have its own `tone` and `icon`. */
-function collectBanners() {
-  const { summary, cluster, contact } = model;
-  const banners = new Map();
-  if (contact.isDenied) banners.set("contact", { body: renderDenial(model) });
-  if (model.isSignedOut) return banners; // what the page knows of the nodes is out of date
-  if (!contact.ok) banners.set("contact", { icon: "failed", body: renderLostContact(model) });
-  if (summary?.reload && !summary.reload.ok) banners.set("reload", { body: renderReloadError(summary.reload) });
-  const more = summary?.conditions?.filter(({ reason }) => /^(behind|peer-untrusted)$/.test(reason)) ?? [];
-  const conditions = new Map([...(cluster?.conditions ?? []), ...more].map(({ reason, message }) => [reason, message]));
-  const hasNoQuorum = cluster?.enabled && cluster.elect_leader && !cluster.quorate && !cluster.error;
-  const outage = renderOutage(conditions, hasNoQuorum && !cluster.conflict, cluster ?? {});
-  if (outage.length) banners.set("outage", { body: outage });
-  // A node without its store hears of no other node.
-  if (!outage.length && summary?.nodes?.up < summary?.nodes?.total) {
-    banners.set("nodes", { body: renderNodes(summary.nodes) });
-  }
-  if (!outage.length && cluster?.elect_leader && !cluster.leader && cluster.distribution !== "spread") {
-    banners.set("leader", { body: h("b", {}, "No node leads: Leader jobs do not run.") });
-  }
-  for (const [reason, message] of conditions) {
-    if (reason.endsWith("-store")) continue;
-    const text = reason === "different-jobs" ? message : capitalize(message); // that one begins with a node's name
-    banners.set(reason, { ...(MILD_CONDITIONS.test(reason) && { tone: "warn" }), body: text });
-  }
-  if (cluster?.error && !banners.has("stopping")) {
-    banners.set("backend", { icon: "failed", body: `The cluster backend does not work: ${cluster.error}` });
-  }
-  if (cluster?.conflict) {
-    const text = `${describeConflict(cluster)}. Leader jobs do not run until it is resolved.`;
-    banners.set("conflict", { body: [h("b", {}, "Conflict: "), text] });
-  }
-  if ([...banners.values()].every(({ tone }) => tone === "warn") && summary?.runs?.note) {
-    banners.set("runs", { tone: "warn", body: [h("b", {}, "Incomplete view: "), `${summary.runs.note}.`] });
-  }
-  if (model.rights.seesOnlyState) {
-    const heading = h("b", {}, "Commands, output and buttons are hidden. ");
-    banners.set("rights", { tone: "warn", body: [heading, `${capitalize(model.rights.caller.refusal.error)}.`] });
-  }
-  return banners;
-}
-
-/** Update the banners. Unchanged ones stay, so that screen readers do not repeat them. */
 function drawBanners() {
-  const [list, wanted] = [getElement("banners"), collectBanners()];
-  for (const banner of [...list.children]) if (!wanted.has(banner.dataset.key)) banner.remove();
-  for (const [key, { tone = "bad", icon = "warn", body }] of wanted) {
-    // On a phone, a long text is cut until it has the focus.
-    const tabindex = ["contact", "reload"].includes(key) ? null : "0";
-    const content = h("article", { class: "content", tabindex }, renderMessage(body));
-    const props = { class: `banner ${tone}`, role: "alert", data: { key } };
-    const banner = [...list.children].find((element) => element.dataset.key === key);
-    if (!banner) list.append(h("div", props, renderIcon(icon), content));
-    else if (!banner.lastChild.isEqualNode(content)) banner.lastChild.replaceWith(content);
-  }
+  updateBanners(getElement("banners"), model);
   document.body.classList.toggle("lost", !model.contact.ok);
 }
 
@@ -335,7 +220,7 @@ function drawAccess() {
 
 /** Say why the node asks for a token, or return null on a first visit. */
 function describeRefusal() {
-  if (hasTypedToken && !model.rights.caller) return "That token was not accepted.";
+  if (api.isTokenUntried) return "That token was not accepted.";
   const wasSignedIn = api.token !== null || model.rights.caller?.authenticated;
   return wasSignedIn ? "You are signed out, because your token is not accepted." : null;
 }
@@ -348,8 +233,9 @@ async function promptForToken(refusal = null) {
   const kept = { hasToken: api.token !== null, isRemembered: api.isRemembered };
   const answer = await askToken(location.host, { refusal, rights, ...kept });
   asking = false;
+  hasDeclinedSignIn = !answer;
+  if (!answer && refusal) await model.start(); // The node may show something without a token.
   if (!answer) return;
-  hasTypedToken = true;
   if (answer === "sign out") api.forgetToken();
   else api.keepToken(answer.token, answer.remember);
   // A reload drops all that the last token has shown.
@@ -370,8 +256,10 @@ model.addEventListener("change", ({ detail: { change, payload } }) => {
   if (change === "locked") {
     const refusal = describeRefusal();
     api.forgetToken();
-    promptForToken(refusal);
+    if (!asking) closeDialogs();
+    if (refusal || !hasDeclinedSignIn) promptForToken(refusal);
   }
+  if (change === "caller" && model.rights.caller) api.noteTokenWorks();
   if (change === "acted") {
     drawer.refreshActions();
     return;
@@ -450,6 +338,7 @@ getElement("help").title = "Keys (?)";
 getElement("help").addEventListener("click", () => showKeys(model.rights));
 getElement("zone").title = "switch between UTC and local time";
 getElement("zone").addEventListener("click", () => {
+  localStorage.setItem(ZONE_KEY, isUtc() ? "local" : "utc");
   setOptions({ zone: isUtc() ? "local" : null });
   route();
 });

@@ -26,6 +26,7 @@ const STATES = {
   interrupted: { icon: "unknown", tone: "bad" },
   retrying: { icon: "waiting", tone: "bad" },
   ok: { icon: "ok", tone: "good" },
+  confirmed: { icon: "ok", tone: "dim" },
   cancelled: { icon: "cancelled", tone: "warn" },
   skipped: { icon: "off", tone: "dim" },
   missed: { icon: "alert", tone: "bad" },
@@ -47,7 +48,7 @@ export function getLook(state) {
 }
 
 export class Model extends EventTarget {
-  jobs = new Map(); // entries by name, with `due` (ms on the node's clock, or null) and the fields of `assess` added
+  jobs = new Map(); // entries by name, with `due`, `nextStart` (ms or null) and the fields of `assess` added
   tag = ""; // if set, the views show only the jobs with this tag
   members = []; // from GET /members
   summary = null;
@@ -252,7 +253,9 @@ export class Model extends EventTarget {
 
   #addDerivedFields(entry) {
     const due = entry.next_timestamp === undefined ? null : entry.next_timestamp * 1000;
-    return { ...entry, due, state: readState(entry), ...assess(entry) };
+    const afterPause = entry.next_after_pause && entry.next_after_pause * 1000;
+    const nextStart = afterPause === undefined ? due : afterPause;
+    return { ...entry, due, nextStart, state: readState(entry), ...assess(entry) };
   }
 
   async #fetchJob(name) {
@@ -346,6 +349,8 @@ export class Model extends EventTarget {
     this.cluster = current;
     this.#sawOtherNode ||= Boolean(before?.node_name && current.node_name) && before.node_name !== current.node_name;
     if (before) this.#recordTransitions(before, current);
+    // The summary has the banners, but is polled less often.
+    if (before && listFacts(before) !== listFacts(current)) this.#attempt(() => this.#fetchSummary());
     this.#notify("cluster");
   }
 
@@ -463,6 +468,11 @@ async function repeat(delay, act, signal) {
     await act();
     await sleep(document.hidden ? 10 * delay() : delay());
   }
+}
+
+/** Return a text that changes when the answer of GET /cluster shows another trouble. */
+function listFacts({ leader, quorate, conflict, error, conditions = [] }) {
+  return JSON.stringify([leader, quorate, conflict, Boolean(error), conditions.map(({ reason }) => reason)]);
 }
 
 function parsePayload(data) {

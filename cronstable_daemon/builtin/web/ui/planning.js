@@ -137,7 +137,8 @@ export class PlanningView {
       const more = times.length > 1 ? renderDim(` and ${times.length - 1} more`) : null;
       return h("li", {}, first, " ", this.#renderJobLink(name), more);
     });
-    if (total > MAX_JOBS_PER_DAY) items.push(h("li", { class: "dim" }, `${total - MAX_JOBS_PER_DAY} more jobs`));
+    if (total > MAX_JOBS_PER_DAY)
+      items.push(h("li", { class: "dim" }, formatCount(total - MAX_JOBS_PER_DAY, "more job")));
     return h("div", { class: "day" }, h("h3", {}, day), items.length ? h("ul", {}, items) : renderHint("nothing"));
   }
 }

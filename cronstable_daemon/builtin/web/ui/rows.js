@@ -53,15 +53,21 @@ export class VirtualList {
     this.#body.style.height = `${this.#items.length * height}px`;
     const wanted = new Map();
     for (let index = first; index < last; index += 1) wanted.set(this.#items[index].key, index);
+    // The row that has the focus stays while the list has it, so that the keyboard does not lose its place.
+    const focused = document.activeElement;
+    const [focusedKey] = [...this.#shown].find(([, row]) => row.element.contains(focused)) ?? [];
+    if (focusedKey !== undefined && !wanted.has(focusedKey)) {
+      const index = this.#items.findIndex((item) => item.key === focusedKey);
+      if (index >= 0) wanted.set(focusedKey, index);
+      else this.#body.closest("main").focus({ preventScroll: true });
+    }
     for (const [key, row] of this.#shown) {
-      // The row that has the focus stays, so that the keyboard does not lose its place.
-      if (!wanted.has(key) && !row.element.contains(document.activeElement)) {
-        row.element.remove();
-        this.#shown.delete(key);
-      }
+      if (wanted.has(key)) continue;
+      row.element.remove();
+      this.#shown.delete(key);
     }
     let before = null;
-    for (const [key, index] of wanted) {
+    for (const [key, index] of [...wanted].sort(([, a], [, b]) => a - b)) {
       const row = this.#ensureRow(key, this.#items[index]);
       row.element.style.transform = `translateY(${index * height}px)`;
       this.#update(row.element, row.item, index);
@@ -69,6 +75,8 @@ export class VirtualList {
       if (row.element !== next) this.#body.insertBefore(row.element, next);
       before = row.element;
     }
+    // An element loses the focus when it is moved.
+    if (wanted.has(focusedKey) && focused !== document.activeElement) focused.focus({ preventScroll: true });
   }
 
   #ensureRow(key, item) {

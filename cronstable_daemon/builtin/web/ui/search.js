@@ -14,12 +14,17 @@ export function createMatcher(text) {
   return (name) => name === text || matchesParts([...name], parts);
 }
 
-/** Return a function that tests a job against the search of the job table, which also takes several words. */
+/** Return a function that tests a job against the search of the job table, which takes several words in any case. */
 export function createSearch(text) {
   if (!text) return () => true;
-  const matchesName = createMatcher(text);
+  const matchesName = createCaselessMatcher(text);
   const tests = text.split(/\s+/).map(createWordTest);
   return (job) => matchesName(job.name) || tests.every((test) => test(job));
+}
+
+function createCaselessMatcher(text) {
+  const [matches, matchesLower] = [createMatcher(text), createMatcher(text.toLowerCase())];
+  return (name) => matches(name) || matchesLower(name.toLowerCase());
 }
 
 function isPattern(text) {
@@ -28,7 +33,7 @@ function isPattern(text) {
 
 function createWordTest(word) {
   if (!isPattern(word)) return (job) => getSearchText(job).includes(word.toLowerCase());
-  const matchesName = createMatcher(word);
+  const matchesName = createCaselessMatcher(word);
   return (job) => matchesName(job.name) || job.schedule.includes(word); // A schedule has stars too.
 }
 

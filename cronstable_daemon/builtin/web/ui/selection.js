@@ -1,5 +1,6 @@
 // The selected jobs, and the bar that acts on them together.
 
+import { holdClicks } from "./clicks.js";
 import { h, renderButton, setText } from "./dom.js";
 import { formatCount } from "./format.js";
 
@@ -12,12 +13,14 @@ export class Selection {
   /** Each of the `commands` is an icon, a label, and a function that takes the names. */
   constructor(commands, onChange) {
     this.#onChange = onChange;
+    /** A button for the view's toolbar, which shows while the bar does not. */
+    this.start = renderButton(null, "Select all", () => this.#selectAll(), { quiet: true, hidden: true });
     this.bar = h(
       "div",
       { class: "selection", role: "group", "aria-label": "Selected jobs", hidden: true },
       this.#count,
       commands.map(([icon, text, act]) => renderButton(icon, text, () => act(...this.#names))),
-      renderButton(null, "Select all", () => this.#set(this.#shown), { quiet: true }),
+      renderButton(null, "Select all", () => this.#selectAll(), { quiet: true }),
       renderButton(null, "Clear", () => this.#set([]), { quiet: true }),
     );
   }
@@ -35,11 +38,20 @@ export class Selection {
   limitTo(shown) {
     this.#shown = shown;
     if (this.#names.size) this.#set(shown.filter((name) => this.has(name)));
+    this.start.hidden = shown.length < 2;
+  }
+
+  #selectAll() {
+    this.#set(this.#shown);
+    this.bar.querySelector("button").focus({ preventScroll: true });
   }
 
   #set(names) {
     this.#names = new Set(names);
-    this.bar.hidden = !this.#names.size;
+    const isEmpty = !this.#names.size;
+    if (this.bar.hidden !== isEmpty) holdClicks(isEmpty ? undefined : this.bar); // it covers or uncovers rows
+    this.bar.hidden = isEmpty;
+    this.start.style.visibility = isEmpty ? "" : "hidden"; // it keeps its room, so that no row moves
     setText(this.#count, `${formatCount(this.#names.size, "job")} selected`);
     this.#onChange();
   }

@@ -3,6 +3,7 @@
 import { setOptions } from "./address.js";
 import { listChains } from "./audit/cells.js";
 import { renderSparkline } from "./charts.js";
+import { holdClicks } from "./clicks.js";
 import {
   h,
   renderButton,
@@ -25,6 +26,7 @@ import {
   formatSpan,
   getRowTime,
   getRunState,
+  isUtc,
   now,
   renderTime,
 } from "./format.js";
@@ -57,6 +59,7 @@ const FILTERS = [
   ["waiting", "waiting", (job) => Boolean(job.waiting) || job.state === "waiting"],
   ["undone", "to repair", (job) => Boolean(job.to_repair)],
   ["blocked", "blocked", (job) => job.state === "blocked"],
+  ["muted", "muted", (job) => Boolean(job.muted)],
 ];
 const getLastRunTime = (job) => (job.last_run ? Date.parse(getRowTime(getLastRun(job))) : 0);
 const COLUMNS = [
@@ -64,7 +67,7 @@ const COLUMNS = [
   ["name", "Job", (a, b) => compareNames(a.name, b.name)],
   ["schedule", "Schedule", (a, b) => a.schedule_words.localeCompare(b.schedule_words)],
   ["last", "Last run", (a, b) => getLastRunTime(b) - getLastRunTime(a)],
-  ["next", "Next", (a, b) => (a.due ?? Infinity) - (b.due ?? Infinity) || 0],
+  ["next", "Next", (a, b) => (a.nextStart ?? Infinity) - (b.nextStart ?? Infinity) || 0],
   ["recent", "Recent runs", null],
   ["actions", "", null],
 ];
@@ -163,7 +166,7 @@ export class JobsView {
     });
     this.#drawHeader();
     const search = h("label", { class: "search" }, renderIcon("search"), this.search);
-    const bar = h("div", { class: "bar" }, this.pills, search, this.#actions.tagMenu);
+    const bar = h("div", { class: "bar" }, this.pills, search, this.#actions.tagMenu, this.#selection.start);
     const parts = [this.causes, bar, this.pools, this.count, this.#selection.bar, this.table, this.empty];
     const view = h("section", { "aria-label": "Jobs" }, parts);
     this.#hovered = false;
@@ -175,11 +178,8 @@ export class JobsView {
   refresh(change) {
     if (!this.body?.isConnected) return;
     if (change === "summary") this.#drawPools();
-    if (change === "set" || (change === "jobs" && !this.#isInUse())) this.#arrange();
-    else if (change === "jobs" || change === "zone" || change === "caller") {
-      this.#drawCounts();
-      this.#rows.draw();
-    }
+    if (change === "set") this.#arrange();
+    else if (["jobs", "zone", "caller"].includes(change)) this.#arrange({ keepsOrder: this.#isInUse() });
   }
 
   /** Update the visible countdowns and refresh overdue jobs. Called once a second. */
@@ -260,25 +260,32 @@ export class JobsView {
     return h("div", { ...props, "aria-sort": order }, button);
   }
 
-  #arrange() {
+  /** List the jobs that match. With `keepsOrder`, those that are listed stay in their order, and new ones follow. */
+  #arrange({ keepsOrder = false } = {}) {
     const [, , predicate] = FILTERS.find(([name]) => name === this.#filter);
     const pool = this.#getChosenPool();
     const isFound = pool === null ? createSearch(this.#query.trim()) : (job) => job.pools?.includes(pool);
     const matching = this.#model.listTagged().filter((job) => predicate(job) && isFound(job));
     sortJobs(matching, this.#sort);
+    const before = this.#order;
+    if (keepsOrder) {
+      const places = new Map(before.map(({ key }, index) => [key, index]));
+      matching.sort((a, b) => (places.get(a.name) ?? places.size) - (places.get(b.name) ?? places.size));
+    }
     this.#order = matching.map((job) => ({ key: job.name }));
     this.table.setAttribute("aria-rowcount", matching.length + 1);
     this.#drawCounts();
     this.#drawPools();
     this.empty.hidden = matching.length > 0;
-    this.table.hidden = !matching.length;
-    // The list keeps a row that has the focus, even if its job is gone.
-    const focused = document.activeElement?.closest?.("[data-job]")?.dataset.job;
-    if (focused !== undefined && !this.#model.jobs.has(focused))
-      this.body.closest("main")?.focus({ preventScroll: true });
+    if (matching.length) this.table.hidden = false; // a hidden list has no visible rows to draw
     this.#rows.items = this.#order;
+    this.table.hidden = !matching.length;
+    for (const row of this.body.children) {
+      const previous = before[row.ariaRowIndex - 2]; // the heading is row 1
+      if (previous && previous.key !== row.dataset.job) holdClicks(row.querySelector(".c-actions"));
+    }
     this.#selection.limitTo(this.#model.rights.mayControl ? matching.map((job) => job.name) : []);
-    if (!matching.length) setChildren(this.empty, this.#renderEmptyState());
+    if (!matching.length) updateTree(this.empty, [this.#renderEmptyState()].flat());
   }
 
   /** Return the pool that the search names, or null. */
@@ -369,17 +376,14 @@ export class JobsView {
     element.setAttribute("aria-rowindex", index + 2);
     element.querySelector("input").checked = this.#selection.has(name);
     if (!job) return;
-    const { rights, reasons } = this.#model;
-    const isCurrent = element.renderedJob === job && element.rights === rights && element.reasons === reasons;
-    if (!isCurrent) this.#fill(element, job);
+    const inputs = [job, this.#model.rights, this.#model.reasons, isUtc()];
+    if (inputs.some((input, place) => input !== element.inputs?.[place])) this.#fill(element, job);
+    element.inputs = inputs;
     element.classList.toggle("open", name === this.#actions.getOpenJob());
     this.#drawTimes(element, job);
   }
 
   #fill(element, job) {
-    element.renderedJob = job;
-    element.rights = this.#model.rights;
-    element.reasons = this.#model.reasons;
     const [state, name, schedule, , , recent, actions] = element.children;
     element.className = `row is-${getLook(job.state).tone}`;
     element.classList.toggle("dimmed", job.state === "disabled");
@@ -389,7 +393,7 @@ export class JobsView {
     const command = this.#model.rights.seesOnlyState ? null : job.command;
     name.title = [job.name, job.description, command].filter(Boolean).join("\n");
     const purpose = job.description || h("code", {}, command);
-    setChildren(name.children[1], renderRowTags(job, this.#actions.chooseTag), purpose);
+    setChildren(name.children[1], renderEnds(job), renderRowTags(job, this.#actions.chooseTag), purpose);
     setChildren(name.children[2], renderBadges(job));
     const zone = job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : "";
     setText(schedule.children[0], job.schedule_words + zone);
@@ -398,7 +402,7 @@ export class JobsView {
     const findings = job.schedule_findings.map((finding) => finding.message);
     schedule.title = [job.schedule_words, schedule.children[1].textContent, ...findings].join("\n");
     setChildren(recent, renderSparkline(job.history));
-    setChildren(actions, this.#renderButtons(job));
+    updateTree(actions, this.#renderButtons(job));
   }
 
   #renderButtons(job) {
@@ -406,7 +410,12 @@ export class JobsView {
     const { rights } = this.#model;
     const createButton = (action, icon, verb, onClick, refusal) => {
       const disabled = refusal ? { "aria-disabled": "true", title: refusal } : {};
-      return renderButton(icon, `${verb} ${name}`, onClick, { iconOnly: true, "data-act": action, ...disabled });
+      return renderButton(icon, `${verb} ${name}`, onClick, {
+        iconOnly: true,
+        "data-act": action,
+        "data-key": action,
+        ...disabled,
+      });
     };
     const pauseRefusal = job.removed ? "the job was removed" : null;
     const runRefusal = rights.mayStart
@@ -414,18 +423,13 @@ export class JobsView {
       : rights.refusal;
     const cancelRefusal = canCancel(job) ? null : "the job is not running";
     const [pauseIcon, pauseVerb] = job.paused ? ["ok", "Resume"] : ["paused", "Pause"];
-    const buttons = [
+    return [
       createButton("run", "running", "Run", () => this.#actions.run(name), runRefusal),
       rights.mayControl && createButton("cancel", "stop", "Cancel", () => this.#actions.cancel(name), cancelRefusal),
       rights.mayControl &&
         createButton("pause", pauseIcon, pauseVerb, () => this.#actions.togglePause(name), pauseRefusal),
       createButton("log", "log", "Log of", () => this.#actions.show(name, "log"), null),
     ].filter(Boolean);
-    // Restore the focus if it was on a button that is being replaced.
-    const focused = document.activeElement?.closest?.("[data-job]")?.dataset.job === name && document.activeElement;
-    const successor = focused && buttons.find((button) => button.dataset.act === focused.dataset.act);
-    if (successor) requestAnimationFrame(() => document.activeElement === document.body && successor.focus());
-    return buttons;
   }
 
   /** Return the two lines about a job's active or last run. */
@@ -442,6 +446,7 @@ export class JobsView {
     if (!run) return [job.runs_note ? "not known" : "never", null];
     const at = getRowTime(run);
     const age = [renderTime(at, formatAge(at)), on(run.node)];
+    if (run.confirmed) return [`confirmed: ${run.skip_detail}`, age];
     const why = run.skip_detail ?? (run.skip_reason && this.#model.explainReason(run.skip_reason));
     if (why) return [getRunState(run) === job.state ? why : `${getRunState(run)}: ${why}`, age];
     if (job.late && job.state === "ok") return [h("span", { class: "exit o-late" }, job.late), age];
@@ -488,9 +493,9 @@ export function describeNextRun(job) {
   if (job.never_fires) return ["never again", null];
   if (job.schedule.toLowerCase().startsWith("@manual")) return ["by hand only", null];
   if (job.due === null) return [job.rebootPending ? "waits for an owner" : "at startup only", null];
-  const left = (job.due - now()) / 1000;
-  if (left <= 0) return ["due now", job.due];
-  return [`in ${formatSpan(left + 0.999)}`, job.due];
+  if (job.nextStart === null) return ["never again", null];
+  const left = (job.nextStart - now()) / 1000;
+  return [left <= 0 ? "due now" : `in ${formatSpan(left + 0.999)}`, job.nextStart];
 }
 
 /** Return a chip with the icon and label of a job state. */
@@ -510,6 +515,12 @@ function formatShortExit(job, run) {
 /** Return the name of a run in its runner's engine, or null if it has none. */
 export function renderHandle({ handle }) {
   return handle ? h("code", { class: "handle", title: "the run's name in its engine" }, handle) : null;
+}
+
+/** Say when a job's pause and its mute end. */
+function renderEnds({ paused, muted }) {
+  const renderEnd = (word, until) => h("span", { class: "until" }, `${word} until `, renderTime(until));
+  return [paused?.until && renderEnd("paused", paused.until), muted?.until && renderEnd("muted", muted.until)];
 }
 
 function renderBadges(job) {

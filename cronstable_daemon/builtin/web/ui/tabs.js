@@ -22,6 +22,7 @@ import {
   formatTime,
   getLocalZone,
   getRunState,
+  nameRow,
   renderTime,
 } from "./format.js";
 import { describeRetry, describeWait, listPeople, nameAttempt } from "./health.js";
@@ -123,9 +124,9 @@ function renderRun(run, { model, showLog, runAgain, mayRunAgain }) {
     "tr",
     {},
     h("td", {}, renderTime(run.started_at ?? run.finished_at), run.run_id ? h("div", {}, link) : null),
-    h("td", {}, renderChip(getRunState(run))),
+    h("td", {}, renderChip(nameRow(run))),
     h("td", { class: "number" }, formatDuration(run.duration)),
-    h("td", {}, nameAttempt(run) ?? run.trigger, h("div", { class: "dim where" }, run.node)),
+    h("td", {}, nameAttempt(run) ?? (run.confirmed ? "–" : run.trigger), h("div", { class: "dim where" }, run.node)),
     h("td", { class: "rest" }, again, describeEnd(run, model), renderGap(run), facts, renderHandle(run)),
   );
 }
@@ -147,7 +148,7 @@ function renderGap({ scheduled_at: first, skipped_until: last, skipped_count: co
 export function renderSchedule(job, preview) {
   const resolved = job.schedule_resolved ? [" → ", h("code", {}, job.schedule_resolved)] : null;
   const zones = [...new Set(["UTC", job.timezone && job.timezone !== "UTC" ? job.timezone : getLocalZone()])];
-  const rows = (preview.next ?? []).map((occurrence) => renderOccurrence(occurrence, zones));
+  const rows = (preview.next ?? []).map((occurrence) => renderOccurrence(occurrence, zones, job));
   return [
     h("p", {}, h("b", {}, job.schedule_words), " ", h("code", {}, job.schedule), resolved),
     job.schedule_findings.map((finding) => h("p", { class: "note" }, renderMessage(finding.message))),
@@ -168,10 +169,11 @@ function renderExcluded(excluded, zone) {
   return [h("h4", {}, "Excluded"), renderTable(["From", "Calendar"], rows, { class: "plain excluded" })];
 }
 
-function renderOccurrence({ at, mark }, zones) {
+function renderOccurrence({ at, mark }, zones, { nextStart, paused }) {
   const times = zones.map((zone) => h("td", {}, formatTime(at, zone)));
   const note = mark !== "none" && [h("span", { class: "tag warn" }, "DST"), renderDim(` ${DST_NOTES[mark] ?? mark}`)];
-  return h("tr", {}, times, h("td", {}, note));
+  const isSkipped = paused && Date.parse(at) < (nextStart ?? Infinity);
+  return h("tr", {}, times, h("td", {}, isSkipped && h("span", { class: "tag warn" }, "paused"), note));
 }
 
 /** Render what became of each occurrence, from the response of /decisions and the job's `runs`.
@@ -238,13 +240,13 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
     ...stored.filter((skip) => !told(skip)),
   ].sort((a, b) => rank(a) - rank(b));
   const isOpen = FOLLOWER_SKIPS.has(row.reason);
-  const state = nameVerdict(row, runs.at(-1));
+  const state = runs.at(-1)?.confirmed ? "confirmed" : nameVerdict(row, runs.at(-1));
   const chip = row.verdict === "run" && !runs.length ? h("b", {}, "started") : renderChip(state);
   return h(
     "li",
     { class: getLook(state).tone },
     h("p", {}, due ? "due " : "requested ", renderTime(at), " ", chip, isOpen ? "" : ` on ${row.node}`),
-    row.reason && !isOpen ? h("p", {}, explain(row.reason, row.detail)) : null,
+    row.reason && !isOpen && !(started && runs[0].confirmed) ? h("p", {}, explain(row.reason, row.detail)) : null,
     row.wait ? renderHint(row.wait) : null,
     renderGap(row),
     runs.map((run) => renderAttempt(run, row.node)),
@@ -262,6 +264,7 @@ function nameVerdict({ verdict, reason, detail, skip_cause: cause, missed }, run
 }
 
 function renderAttempt(run, node) {
+  if (run.confirmed) return h("p", {}, `confirmed by ${run.started_by}: ${run.skip_detail}`);
   const origin = [
     nameAttempt(run),
     run.started_by && `started by ${run.started_by}`,

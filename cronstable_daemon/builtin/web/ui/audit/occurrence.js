@@ -1,7 +1,7 @@
 // The card for the run or the occurrence in the page's address. It asks the node, so it works for any stored row.
 
 import { h, renderHint, renderLink, updateTree } from "../dom.js";
-import { capitalize, formatDuration, getRunState, renderDue, renderTime } from "../format.js";
+import { capitalize, formatDuration, formatExit, nameRow, renderDue, renderTime } from "../format.js";
 import { listPeople, nameAttempt } from "../health.js";
 import { renderChip } from "../table.js";
 import { describeVersion } from "./accounts.js";
@@ -12,6 +12,7 @@ import { renderSeries } from "./undone.js";
 const MIN_AGE_MS = 2_000;
 const MAX_AGE_MS = 15_000;
 const ON_TIME_MS = 60_000;
+const MAX_SEARCHED_RUNS = 1_000;
 
 export class OccurrenceCard {
   element = h("div", { class: "occurrence", role: "group", "aria-label": "This occurrence" }, renderHint("Loading…"));
@@ -20,7 +21,7 @@ export class OccurrenceCard {
   #actions;
   #name;
   #wanted;
-  #found = null; // { row, at, audit } or { error }
+  #found = null; // { row, at, audit, settled } or { error }
   #loaded = { version: null, at: -Infinity };
 
   /** `wanted` has the id of a `run`, or the time `at` of an occurrence in milliseconds. */
@@ -48,6 +49,11 @@ export class OccurrenceCard {
     return !this.#found || this.#found.audit?.undone.length > 0;
   }
 
+  /** For a confirmation, the id of the run that it has settled, or null if there is none. Otherwise undefined. */
+  get settledRun() {
+    return this.#found?.row?.confirmed ? (this.#found.settled?.run_id ?? null) : undefined;
+  }
+
   async #load(version) {
     this.#loaded = { version, at: Infinity };
     this.#found = await this.#fetch().catch((error) => ({ error }));
@@ -68,7 +74,21 @@ export class OccurrenceCard {
     const at = wantedAt ?? Date.parse(row?.scheduled_at);
     // A manual run may have no scheduled time, or one in the future.
     const isPast = at <= Date.parse(generatedAt);
-    return { row, at, problems, audit: isPast ? await this.#api.get(auditPath([this.#name], at, at, [])) : null };
+    const audit = isPast ? await this.#api.get(auditPath([this.#name], at, at, [])) : null;
+    return { row, at, problems, audit, settled: row?.confirmed ? await this.#fetchSettled(row) : null };
+  }
+
+  /** Return the last run of the occurrence that a confirmation is about, if it has one. */
+  async #fetchSettled({ scheduled_at: at, finished_at: end }) {
+    const filter = {
+      job: this.#name,
+      from: at,
+      to: end,
+      outcome: "failure,interrupted,cancelled",
+      limit: MAX_SEARCHED_RUNS,
+    };
+    const { runs } = await this.#api.get(`runs?${new URLSearchParams(filter)}`);
+    return runs.find((run) => run.scheduled_at === at && run.run_id);
   }
 
   #draw() {
@@ -79,9 +99,11 @@ export class OccurrenceCard {
     const cells =
       audit?.jobs.filter(isOwn).flatMap(({ node, cells: own }) => own.map((cell) => ({ ...cell, node }))) ?? [];
     const undone = audit?.undone.filter(isOwn) ?? [];
+    const isMadeUp = cells.length > 0 && cells.every((cell) => cell.made_up);
     const parts = [
       this.#wanted.run ? this.#renderRun(row, cells[0]) : this.#renderOccurrence(at, cells),
-      undone.map((series) => renderSeries(series, this.#model, this.#actions, { isOpen: true })),
+      isMadeUp && h("p", {}, "A later run has made up for it. Rerun it only if you need the work for this very time."),
+      undone.map((series) => renderSeries(series, this.#model, this.#actions, { isOpen: true, isMadeUp })),
       problems.map((problem) => h("p", { class: "error" }, `${capitalize(problem)}.`)),
     ];
     updateTree(this.element, parts.flat().filter(Boolean));
@@ -105,12 +127,15 @@ export class OccurrenceCard {
     ];
     const isOutdated = cell && row.outcome && cell.run_id !== row.run_id;
     const { state, incident } = this.#model.jobs.get(this.#name) ?? {};
-    const isInTitle = incident?.run_id === row.run_id && state === getRunState(row);
+    const isInTitle = incident?.run_id === row.run_id && state === nameRow(row);
+    const { settled } = this.#found;
+    const ran = settled ?? row;
     const end = describeEnd(row, this.#model);
-    const result = [!isInTitle && [" ", renderChip(getRunState(row))], end && [" ", h("span", {}, end)]];
+    const result = [!isInTitle && [" ", renderChip(nameRow(row))], end && [" ", h("span", {}, end)]];
     return [
       h("p", { class: "subject" }, due ?? h("b", {}, "Without a scheduled time"), result),
-      row.outcome === "failure" && this.#model.errorLines.render(this.#name, row.run_id),
+      settled && h("p", {}, `Its last run: ${formatExit(settled)}.`),
+      ran.outcome === "failure" && this.#model.errorLines.render(this.#name, ran.run_id),
       h(
         "p",
         { class: "dim facts" },

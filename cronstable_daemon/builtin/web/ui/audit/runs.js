@@ -3,12 +3,13 @@
 import { parseAddress, setOptions } from "../address.js";
 import { h, renderButton, renderLink, renderTable, setText, updateTree } from "../dom.js";
 import {
+  formatCount,
   formatDetail,
   formatDuration,
   formatExit,
   formatTime,
   formatZone,
-  getRunState,
+  nameRow,
   now,
   renderTime,
 } from "../format.js";
@@ -172,7 +173,7 @@ export class RunsView {
     const notes = [
       this.#error && `The runs cannot be listed: ${this.#error}.`,
       this.#list?.problems.length && `The list is incomplete: ${this.#list.problems.join("; ")}.`,
-      unlisted > 0 && `${unlisted} more runs are active. Name fewer jobs to see them.`,
+      unlisted > 0 && `The list leaves out ${formatCount(unlisted, "active run")}. Name fewer jobs to see all.`,
     ];
     updateTree(
       this.problems,
@@ -218,7 +219,7 @@ export class RunsView {
         { scope: "row" },
         renderLink(job, () => this.#actions.show(job, "history"), { data: { key: `job ${key}` } }),
       ),
-      h("td", { class: "outcome" }, renderChip(getRunState(row))),
+      h("td", { class: "outcome" }, renderChip(nameRow(row))),
       h("td", { class: "number" }, getSeconds(row) === null ? null : formatDuration(getSeconds(row))),
       h("td", { class: "dim" }, row.node),
       h(
@@ -247,9 +248,10 @@ export function getSeconds(row) {
   return row.outcome ? row.duration : Math.max(0, now() - Date.parse(row.started_at)) / 1000;
 }
 
-/** Return why a row's run failed or was skipped, or how long an active one usually takes, or "". */
+/** Return why a row's run failed, was skipped or was confirmed, or how long an active one usually takes, or "". */
 export function describeEnd(row, model) {
   if (!row.outcome) return row.usual_duration ? `usually takes ${formatDuration(row.usual_duration)}` : "";
+  if (row.confirmed) return row.skip_detail;
   if (row.skip_reason) return model.explainReason(row.skip_reason, row.skip_detail);
   return [row.outcome === "failure" && formatExit(row), formatDetail(row)].filter(Boolean).join(", ");
 }

@@ -321,7 +321,9 @@ export class TimelineView {
 /** Return the view's options. Unknown values give the defaults. */
 function readOptions(options) {
   const [kind, end] = [options.get("period"), options.get("end") ?? ""];
-  const isDate = /^20\d\d-\d\d-\d\d$/.test(end) && Date.parse(end) && end <= getDate(now());
+  // Date.parse takes 31 February for a day in March.
+  const exists = /^20\d\d-\d\d-\d\d$/.test(end) && Date.parse(end) && addDays(end, 0) === end;
+  const isDate = exists && end <= getDate(now());
   return {
     kind: Object.hasOwn(PERIODS, kind) ? kind : "week",
     end: isDate ? end : null,

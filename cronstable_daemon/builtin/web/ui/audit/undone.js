@@ -18,7 +18,7 @@ export function renderSeriesList(job, series, model, actions, cause) {
 }
 
 /** Render one item of `undone`. `isOpen` leaves out what the drawer already shows. */
-export function renderSeries(series, model, actions, { cause = null, isOpen = false }) {
+export function renderSeries(series, model, actions, { cause = null, isOpen = false, isMadeUp = false }) {
   const { job, node, first, last, count, text, timezone, blocked_by: root, repair, run_id: run } = series;
   const times = count > 1 ? [`${count} times, `, renderDue(first, timezone), " to ", renderDue(last, timezone)] : null;
   const blocked = listBlocked(series, model);
@@ -46,19 +46,19 @@ export function renderSeries(series, model, actions, { cause = null, isOpen = fa
     ),
     h(
       "div",
-      { class: "buttons", data: { key: String(model.rights.mayControl) } },
-      model.rights.mayControl && renderRepairs(series, model, actions),
+      { class: "buttons", data: { key: `${model.rights.mayControl} ${isMadeUp}` } },
+      model.rights.mayControl && renderRepairs(series, model, actions, isMadeUp),
       !isOpen && renderButton("log", run ? "Output" : "Why", open, { quiet: true }),
     ),
   );
 }
 
 /** Return the buttons of a series. A manual run does not reach another node, so a link stands for it. */
-function renderRepairs(series, model, actions) {
+function renderRepairs(series, model, actions, isMadeUp) {
   const { action, confirm, job, from, node, address } = series.repair;
   const verb = series.count > 1 ? "Rerun the first…" : "Rerun…";
   // Only a person's check can choose between a confirmation and a rerun, so neither is the primary button.
-  const look = confirm ? {} : { class: "primary" };
+  const look = confirm || isMadeUp ? {} : { class: "primary" };
   const mayRerun = action !== "dismiss" && model.mayRepair(series);
   const rerun = mayRerun && renderButton("again", verb, () => actions.repair(series), look);
   if (action === "run" && node && node !== model.summary?.node_name) {

@@ -27,10 +27,13 @@ export function renderSubject(incident, model, actions, { isGrouped, isOpen, sha
 }
 
 /** Say when an incident has happened, and how often. */
-export function describeTimes({ last, since, count, isUndone }) {
+export function describeTimes({ last, since, count, series }) {
+  if (series.length) return count === "1" ? renderTime(since) : [`${count} to repair since `, renderTime(since)];
   if (last.skipped_count > 1) return [`${last.skipped_count} times since `, renderTime(since)];
   if (count === "1") return renderTime(last.scheduled_at ?? since);
-  return [`${count} ${isUndone ? "times" : "runs in a row"} since `, renderTime(since)];
+  // The failures in a row may all be reruns, whose times say nothing about the work that is owed.
+  if (last.scheduled_at < since) return [renderTime(last.scheduled_at), `, ${count} runs in a row`];
+  return [`${count} runs in a row since `, renderTime(since)];
 }
 
 function listBlockedJobs({ name, series }, model) {

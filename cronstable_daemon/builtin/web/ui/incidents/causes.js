@@ -2,6 +2,7 @@
 
 import { h, renderDim, renderLink } from "../dom.js";
 import { formatCount, renderTime } from "../format.js";
+import { findSharedError } from "./facts.js";
 
 const MAX_CAUSES = 3;
 
@@ -14,13 +15,14 @@ export function renderCauses(groups, model, actions) {
     .slice(0, MAX_CAUSES);
   const showAll = () => actions.navigate("incidents");
   const renderCause = (group) => {
-    const [{ name, cause, output, since, isUndone }] = group;
+    const [{ name, cause, since, isUndone }] = group;
     const isSingle = group.length === 1;
     const open = isSingle ? () => actions.show(name, "log") : showAll;
     const subject = isSingle ? name : `${group.length} jobs`;
     // The table shows the latest run, so an earlier one needs its time.
     const when = isSingle && isUndone && renderDim(" (", renderTime(since), ")");
-    const error = output?.error && [" ", h("code", {}, output.error)];
+    const line = findSharedError(group);
+    const error = line && [" ", h("code", {}, line)];
     const content = [h("b", {}, subject), ` ${cause}`, when, error];
     return h("li", {}, renderLink(h("span", {}, content), open, { data: { key: subject } }));
   };

@@ -6,18 +6,25 @@ const MAX_STREAK = 1000; // the node stops counting here
 const MAX_COMPARED_LENGTH = 500;
 // Times, durations and ids differ between two reports of one error. A short number may be the error's code.
 const INCIDENTAL = /\d{4}-\d\d-\d\dT?|\d\d:\d\d:\d\d([.,]\d+)?|[\d.]+ ?m?s\b|\b(0x)?[\da-f][\da-f-]{7,}\b|\[\d+\]/g;
+const WORD_END = /([\s,;='"()[\]]|:(?=\s))/;
 
 /** Return the incident of a job and its undone `series`. */
 export function createIncident(job, series, output) {
   const isUndone = job.health === "undone" || !job.incident;
-  const facts = isUndone ? describeUndone(series) : describeFailure(job);
+  const facts = isUndone
+    ? describeUndone(series)
+    : { ...describeFailure(job), ...(series.length && countOwed(series)) };
   return { name: job.name, job, series, isUndone, ...facts, output: facts.last.run_id ? output : null };
 }
 
 function describeUndone(series) {
-  const [{ first, text, run_id: run, ran_on: node }] = series;
-  const count = series.reduce((sum, each) => sum + each.count, 0);
-  return { last: { run_id: run, node, finished_at: series.at(-1).last }, cause: text, since: first, count: `${count}` };
+  const [{ text, run_id: run, ran_on: node }] = series;
+  return { last: { run_id: run, node, finished_at: series.at(-1).last }, cause: text, ...countOwed(series) };
+}
+
+/** A job that needs each occurrence is described by those that it owes, and not by the times of their reruns. */
+function countOwed(series) {
+  return { since: series[0].first, count: `${series.reduce((sum, each) => sum + each.count, 0)}` };
 }
 
 function describeFailure({ incident: last, failure_streak: failures }) {
@@ -41,6 +48,13 @@ export function groupIncidents(incidents) {
     groups.get(key).push(incident);
   }
   return [...groups.values()].map((group) => group.sort((a, b) => compareNames(a.name, b.name)));
+}
+
+/** Return what the error lines of a group share, or undefined. An ellipsis stands for the words that differ. */
+export function findSharedError(group) {
+  const [first, ...others] = group.map(({ output }) => output?.error?.split(WORD_END) ?? []);
+  const words = first.map((word) => (others.every((line) => line.includes(word)) ? word : "…"));
+  return words.join("").replace(/…(\W?…)+/g, "…") || undefined;
 }
 
 /** Return the key of an incident's group. It stays alone while its output is not known. Its job's name is ignored. */

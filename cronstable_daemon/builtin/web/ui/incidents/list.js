@@ -2,9 +2,10 @@
 
 import { nameSome } from "../dialogs.js";
 import { h, renderButton, renderDim, setChildren, updateChildren, updateTree } from "../dom.js";
+import { renderError } from "../log/errors.js";
 import { Selection } from "../selection.js";
 import { describeTimes, renderBody, renderErrorLine, renderSubject } from "./card.js";
-import { identifyError } from "./facts.js";
+import { findSharedError, identifyError } from "./facts.js";
 
 const PHONE = "(max-width: 40rem)";
 const MAX_ALWAYS_OPEN = 3; // with more groups and cards, the cards on a phone begin closed
@@ -72,7 +73,11 @@ export class IncidentList {
     const offered = groups.filter((group) => group.isOffered);
     this.#offered = new Map(offered.map(({ key, members }) => [key, listNames(members)]));
     const drawMembers = ({ members }) => {
-      const place = { isGrouped: members.length > 1, sharesTime: haveOneTime(members) };
+      const place = {
+        isGrouped: members.length > 1,
+        sharesTime: haveOneTime(members),
+        sharedError: findSharedError(members),
+      };
       return members.map((each) => [each.name, this.#drawCard(each, place)]);
     };
     this.#cards = new Map(groups.flatMap(drawMembers));
@@ -95,7 +100,7 @@ export class IncidentList {
   }
 
   #drawGroup({ key, members, newcomers, isOffered }) {
-    const [names, { cause, output }] = [listNames(members), members[0]];
+    const [names, { cause }, error] = [listNames(members), members[0], findSharedError(members)];
     const group = this.#groups.get(key) ?? h("li", { class: "bad group" }, h("header"), h("ol"));
     const look = { class: "primary", data: { key: JSON.stringify(names) } };
     const time = haveOneTime(members) && renderDim(describeTimes(members[0]));
@@ -107,7 +112,7 @@ export class IncidentList {
     const lines = [
       h("div", { class: "subject" }, h("h2", {}, `${names.length} jobs ${cause}`), time),
       isOffered && renderButton("again", "Rerun these…", () => this.#actions.rerunListed(names), look),
-      output?.error && renderErrorLine(output),
+      error && renderError(error),
       newcomers.length > 0 &&
         h(
           "p",
@@ -123,7 +128,7 @@ export class IncidentList {
   }
 
   /** Update a card line by line, so that a countdown does not replace a button or selected text. */
-  #drawCard(incident, { isGrouped, sharesTime }) {
+  #drawCard(incident, { isGrouped, sharesTime, sharedError }) {
     const { name, last, output, isUndone } = incident;
     const card = this.#cards.get(name) ?? h("li", { class: "bad", data: { name } });
     const hasRoom = this.#lists.length <= MAX_ALWAYS_OPEN || !matchMedia(PHONE).matches;
@@ -144,7 +149,8 @@ export class IncidentList {
       }),
     );
     const hasErrorLine = output?.error || (isOpen && last.run_id && !isUndone);
-    const error = !isGrouped && hasErrorLine && renderErrorLine(output);
+    const isOwnLine = !isGrouped || (isOpen && output?.error !== sharedError);
+    const error = isOwnLine && hasErrorLine && renderErrorLine(output);
     const body = isOpen ? renderBody(incident, this.#model, this.#actions, isGrouped) : [];
     updateChildren(card, [head, error, ...body].filter(Boolean));
     card.classList.toggle("closed", !isOpen);

@@ -20,6 +20,7 @@ export class Repairing {
   #until = null;
   #reason;
   #onProgress = null;
+  #planned = new Set();
   #tried = new Set();
   #expected = new Set();
   #ended = new Set();
@@ -34,19 +35,29 @@ export class Repairing {
     return fetchPlan(this.#api, "audit/repair-plan", this.#names);
   }
 
-  /** Return the plan of what is left. `onProgress` gets the numbers of the ended and of all occurrences. */
+  /** Return how many of the planned reruns have `ended`, are `active`, or are still `unsent`. */
+  count() {
+    const sent = this.#planned.intersection(this.#tried);
+    const active = sent.difference(this.#ended).size;
+    return { ended: sent.size - active, active, unsent: this.#planned.size - sent.size };
+  }
+
+  /** Return the plan of what is left, or null after a stop. `onProgress` gets the ended and all occurrences. */
   async carryOut(plan, reason, onProgress) {
     [this.#until, this.#reason, this.#onProgress] = [plan.generated_at, reason, onProgress];
     for (;;) {
       const [waiting, tried] = [plan.queues.values(), this.#tried.size];
-      for (const { job, first, rerun } of plan.queues.flat(2))
+      for (const { job, first, rerun } of plan.queues.flat(2)) {
+        this.#planned.add(identify(rerun));
         this.#expected.add(identify(rerun)).add(identify({ ...rerun, job, scheduledAt: first }));
+      }
       this.#report();
       const paused = new Map(Object.entries(plan.paused));
       const work = async () => {
         for (const queue of waiting) for (const step of queue) await this.#followStep(step, paused);
       };
       await Promise.all(Array.from({ length: QUEUES_AT_ONCE }, work));
+      if (this.isStopped) return null; // A new plan would list the reruns that are still active.
       if (tried === this.#tried.size) return plan;
       plan = await this.fetchPlan();
     }
@@ -68,9 +79,11 @@ export class Repairing {
   async #sendAll(requests) {
     let pause = MIN_POLL_MS;
     while (requests.length && !this.isStopped) {
-      const { ended, left_out: refused, next } = await this.#send(requests[0]);
+      const [request] = requests;
+      const { ended, left_out: refused, next } = await this.#send(request);
       requests.splice(0, 1, ...next);
       for (const { job, reason } of refused) this.refused.set(job, reason);
+      for (const each of refused) this.#forget(each, request);
       for (const row of ended) this.#noteEnd(row);
       this.#report();
       if (!next.length) continue;
@@ -89,6 +102,11 @@ export class Repairing {
       }
     }
     return { ended: [], left_out: [], next: [] };
+  }
+
+  /** A refused rerun is neither active nor waiting for its turn. */
+  #forget({ job }, { occurrences }) {
+    for (const each of occurrences) if (each.job === job) this.#planned.delete(identify(each));
   }
 
   #noteEnd({ job, scheduled_at: scheduledAt, node, status }) {

@@ -1,7 +1,7 @@
 // The chart of the History tab: one bar for each run, above its date.
 
 import { h, renderIcon } from "../dom.js";
-import { formatCount, formatDuration, formatLimit, formatTime, getRunState } from "../format.js";
+import { formatCount, formatDuration, formatLimit, formatTime, nameRow } from "../format.js";
 import { getLook } from "../model.js";
 
 const MAX_BARS = 100;
@@ -52,7 +52,7 @@ function formatTick(seconds) {
 
 /** An icon repeats the colour of a bad result. The table below has the same links for the keyboard. */
 function renderBar(run, top, showLog) {
-  const state = getRunState(run);
+  const state = nameRow(run);
   const { icon, tone } = getLook(state);
   const bar = h("span", { class: `o-${state}` }, tone === "bad" && renderIcon(icon));
   bar.style.height = `${((run.duration ?? 0) / top) * 100}%`;

@@ -1,6 +1,6 @@
 // The line about a job's present state, below its description.
 
-import { formatAge, formatExit, formatTime, getRowTime, getRunState } from "../format.js";
+import { formatAge, formatExit, formatTime, getRowTime, nameRow } from "../format.js";
 import { describeProgress, describeWait, getLastRun, readState } from "../health.js";
 
 /** Return the text of the line. With `hasCard`, it leaves the last result to the card of an occurrence. */
@@ -34,13 +34,13 @@ function describeResult(job) {
     return `${job.running_on ? "last run: " : ""}${formatExit(failure)}, ${at}`;
   }
   const run = getLastRun(job);
-  const hasRun = run && (!run.skip_reason || run.skip_reason === "nothing-to-do");
+  const hasRun = run && !run.confirmed && (!run.skip_reason || run.skip_reason === "nothing-to-do");
   if (!hasRun || job.running_on) return null;
   return `last run: ${formatExit(run)}, ${formatAge(getRowTime(run))}`;
 }
 
 function describeRuleSkip(run) {
-  return run?.skip_detail && `${getRunState(run)}: ${run.skip_detail}`;
+  return run?.skip_detail && `${nameRow(run)}: ${run.skip_detail}`;
 }
 
 /** Return where an idle job last ran, or its state on each node if every node runs it. */

@@ -6,6 +6,7 @@ import { h, renderButton, setText } from "../dom.js";
 import { formatCount } from "../format.js";
 
 const TYPING_PAUSE_MS = 300; // before a search that the node carries out
+const PATTERN_SIGNS = /[\\^$.*+?()[\]{}|]/;
 
 export class LogSearch {
   #log;
@@ -153,7 +154,8 @@ export class LogSearch {
     const position = this.#hit >= 0 ? `${this.#hit + 1} of ` : "";
     const total = remote?.cursor ? `${length}+ lines` : formatCount(length, "line");
     const problem = this.#lastRemote?.problem ?? (this.#log.lacksLines ? "some output is missing" : null);
-    const isPartial = length > 0 && !remote && !this.#log.isWhole;
+    // The node has searched the whole log only for the plain text.
+    const isPartial = !remote && !this.#log.isWhole && (length > 0 || PATTERN_SIGNS.test(this.input.value));
     const scope = problem ? ` (not searched in full: ${problem})` : isPartial ? " of those shown" : "";
     const text = remote?.isBusy && !length ? "Searching…" : position + total + scope;
     setText(this.count, this.#test ? text : "");

@@ -2,6 +2,7 @@
 //
 // The stream gives the end of the log and its new lines. Other parts are fetched as the reader scrolls to them.
 
+import { formatAddress } from "../address.js";
 import { renderAnsi } from "../ansi.js";
 import { jobPath } from "../api.js";
 import { downloadBlob, h, renderButton, renderMessage, setChildren, setText } from "../dom.js";
@@ -55,6 +56,7 @@ export class Log {
     const wrap = renderSwitch("wrap", () => element.classList.toggle("nowrap", !wrap.checked));
     this.download = renderButton("down", "Download", () => this.#download(), { quiet: true });
     this.status = h("p", { class: "dim log-status", role: "status" }, this.#statusText);
+    this.link = h("a", { hidden: true }, "Link to this run");
     this.hint = h("p", { class: "log-hint", role: "status" });
     this.unfinished = h("div", { class: "log-unfinished" });
     this.pager = this.#renderPager();
@@ -71,7 +73,8 @@ export class Log {
       h("label", { for: "wrap" }, wrap, "wrap"),
       this.download,
     );
-    return h("div", { class: "log" }, bar, this.status, this.hint, this.pager, element, this.unfinished);
+    const source = h("div", { class: "log-source" }, this.status, this.link);
+    return h("div", { class: "log" }, bar, source, this.hint, this.pager, element, this.unfinished);
   }
 
   close() {
@@ -176,6 +179,8 @@ export class Log {
       this.pages = new LogPages(this.#api, this.#name, run);
     }
     this.#run = run;
+    this.link.hidden = !run;
+    this.link.href = formatAddress(`#/jobs/job/${encodeURIComponent(this.#name)}/log/${encodeURIComponent(run)}`);
     this.#node = node;
     this.#firstKept = 1;
     this.#showsEnd = true;

@@ -1,0 +1,17 @@
+// Keeps a click from reaching what a person has not had the time to see, such as the second half of a double tap.
+
+const HOLD_MS = 500; // the usual limit of a double click
+const timers = new WeakMap();
+
+/** Let nothing in `element` take a click for a moment, because other content has just come under the pointer. */
+export function holdClicks(element = document.documentElement) {
+  clearTimeout(timers.get(element));
+  element.toggleAttribute("data-settling", true);
+  const release = () => element.removeAttribute("data-settling");
+  timers.set(element, setTimeout(release, HOLD_MS));
+}
+
+// A held click must not take the focus either.
+document.addEventListener("mousedown", (event) => {
+  if (event.target.closest("[data-settling]")) event.preventDefault();
+});
