@@ -25,7 +25,7 @@ from cronstable.plugin.contract.commands import Pause
 from cronstable_daemon.engine.gate.pause_owners import PauseOwners
 from cronstable_daemon.engine.gate.rules import pause_set as pause_rules
 from cronstable_daemon.engine.gate.rules.group_stream import trim_stream
-from cronstable_daemon.engine.gate.rules.pause_copy import PauseCopy, list_streams, make_copy
+from cronstable_daemon.engine.gate.rules.pause_copy import CopyMaker, PauseCopy, list_streams
 from cronstable_daemon.engine.gate.rules.pause_set import PauseSet
 from cronstable_daemon.engine.gate.rules.pause_streams import PauseStreams
 from cronstable_daemon.engine.gate.rules.pauses import (
@@ -105,6 +105,7 @@ class PauseTracker:
         self._stored: dict[str, tuple[PauseChange, ...]] = {}  # the changes in each job's stream
         self._copied: dict[str, tuple[PauseChange, ...]] = {}  # each job's changes in the node's copy
         self._copied_patterns: dict[str, PauseChange] = {}  # by id
+        self._copy_maker = CopyMaker()
         self._written: dict[str, Mapping[str, Json]] = {}
         self._groups: dict[str, PauseChange] = {}  # the changes in the stream of the groups, by id, in its order
         self._shared: dict[str, PauseChange] = {}  # those, the changes in the pause set, and the copied patterns
@@ -324,7 +325,7 @@ class PauseTracker:
         has_pattern_in_force = any(change.patterns and change.is_in_force(now) for change in shared)
         if not (self.in_force or has_pattern_in_force):
             return PauseCopy()
-        return make_copy(self._changes, shared, self._loaded.jobs, self._loaded.names.lines.keys)
+        return self._copy_maker.make(self._changes, shared, self._loaded.jobs, self._loaded.names.lines.keys)
 
     def use_copy(self, copy: PauseCopy) -> None:
         """Apply ``copy`` in place of any earlier one. Its changes reach neither the pause set nor the store."""

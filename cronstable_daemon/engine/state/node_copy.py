@@ -85,14 +85,17 @@ class NodeCopy:
 
     def get[T: Struct](self, part: str, kind: type[T]) -> T | None:
         """Return a part, or None if it is absent or damaged."""
-        return decode_as(kind, self._parts.get(part))
+        found = self._parts.get(part)
+        return found if isinstance(found, kind) else decode_as(kind, found)
 
     def put(self, part: str, value: Struct) -> None:
         """Replace a part, and have ``run`` write the file."""
-        if self._is_used:
-            # A part that was read from the file has lists in place of tuples, and must still be equal.
-            self._parts[part] = json.loads(json.dumps(to_builtins(value)))
-            self._changed.set()
+        if not self._is_used:
+            return
+        # An equal part stays as it was read from the file, so that `write` sees no change.
+        if value != self.get(part, type(value)):
+            self._parts[part] = value
+        self._changed.set()
 
     async def run(self) -> None:
         """Write the file after each change, until cancelled."""

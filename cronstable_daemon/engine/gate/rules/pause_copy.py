@@ -30,21 +30,35 @@ class PauseCopy(Struct, frozen=True, omit_defaults=True):
     patterns: tuple[PauseChange, ...] = ()
 
 
-def make_copy(
-    by_job: Mapping[str, Sequence[PauseChange]],
-    shared: Iterable[PauseChange],
-    jobs: Mapping[str, Job],
-    line_keys: Mapping[str, str],
-) -> PauseCopy:
-    """Return the copy. It also lists the jobs without changes, so that none of them is taken for a renamed job."""
-    positions: dict[PauseChange, int] = {}
-    copied = {}
-    for name in sorted({*jobs, *by_job}):
-        changes = dict.fromkeys(map(_drop_names, by_job.get(name, ())))
-        own = tuple(positions.setdefault(change, len(positions)) for change in changes)
-        has_work = name in jobs and name not in line_keys
-        copied[name] = CopiedJob(own, identify_work(jobs[name]) if has_work else "", line_keys.get(name, ""))
-    return PauseCopy(tuple(positions), copied, tuple(_drop_names(change) for change in shared if change.patterns))
+class CopyMaker:
+    """Makes the copies. One follows each change, so it repeats no work for the jobs that are the same."""
+
+    def __init__(self) -> None:
+        self._jobs: Mapping[str, Job] = {}
+        self._work: dict[str, str] = {}
+
+    def make(
+        self,
+        by_job: Mapping[str, Sequence[PauseChange]],
+        shared: Iterable[PauseChange],
+        jobs: Mapping[str, Job],
+        line_keys: Mapping[str, str],
+    ) -> PauseCopy:
+        """Return the copy. It also lists the jobs without changes, so that none of them is taken for a renamed job."""
+        if jobs is not self._jobs:
+            self._jobs = jobs
+            self._work = {name: identify_work(job) for name, job in jobs.items()}
+        positions: dict[PauseChange, int] = {}
+        known: dict[int, tuple[int, ...]] = {}  # by identity: the jobs of a pattern share one list of changes
+        copied = {}
+        for name in sorted({*jobs, *by_job}):
+            changes = by_job.get(name, ())
+            if id(changes) not in known:
+                nameless = dict.fromkeys(map(_drop_names, changes))
+                known[id(changes)] = tuple(positions.setdefault(change, len(positions)) for change in nameless)
+            work = "" if name in line_keys else self._work.get(name, "")
+            copied[name] = CopiedJob(known[id(changes)], work, line_keys.get(name, ""))
+        return PauseCopy(tuple(positions), copied, tuple(_drop_names(change) for change in shared if change.patterns))
 
 
 def _drop_names(change: PauseChange) -> PauseChange:
