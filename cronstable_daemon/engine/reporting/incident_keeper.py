@@ -8,6 +8,7 @@ import dataclasses
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from itertools import count
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from attrs import define
@@ -15,6 +16,7 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.account import Series, judge_row
 from cronstable.model.clock import Seconds, time_until_next_tick
+from cronstable.model.cluster_facts import SeriesByJob
 from cronstable.model.job import Job, get_alert_policy
 from cronstable.model.policies import AlertPolicy
 from cronstable.model.rows import is_edit_row
@@ -86,8 +88,8 @@ class IncidentKeeper:
 
     def __attrs_post_init__(self) -> None:
         self._composer = AlertComposer(loaded=self._loaded, gate=self._gate, advisers=self._advisers, host=self._host)
-        self.open: dict[str, Mapping[str | None, Sequence[Series]]] = {}
-        """This node's part of ``HostSnapshot.alerts``."""
+        self._open: dict[str, Mapping[str | None, Sequence[Series]]] = {}
+        self._open_view: SeriesByJob | None = None
         self._listed: dict[str, _Place] = {}  # by incident: its keys in ``open``
         self._grouped: dict[str, tuple[float, int, int]] = {}  # by incident: the transmission that has waited here
         self._destinations = Destinations(self._loaded)
@@ -132,6 +134,13 @@ class IncidentKeeper:
             end=self._end,
             host=self._host,
         )
+
+    @property
+    def open(self) -> SeriesByJob:
+        """This node's part of ``HostSnapshot.alerts``. It is the same object until an alert changes."""
+        if self._open_view is None:
+            self._open_view = MappingProxyType(self._open.copy())
+        return self._open_view
 
     def submit(self, job: Job, change: Change, record: RunRecord | None, *, is_overdue: bool = False) -> None:
         """Queue a change of the job's incident, and send the message that the change causes, if any.
@@ -300,9 +309,10 @@ class IncidentKeeper:
     def _update_open(self, name: str, incident: Incident | None) -> None:
         """Keep ``open`` in step with an incident. Snapshots share its values, so those are replaced."""
         if place := self._listed.pop(name, None):
-            others = {node: each for node, each in self.open.pop(place.job, {}).items() if node != place.node}
+            others = {node: each for node, each in self._open.pop(place.job, {}).items() if node != place.node}
             if others:
-                self.open[place.job] = others
+                self._open[place.job] = others
+            self._open_view = None
         if incident is None or incident.kind is None or not incident.is_failing:
             return
         job = self._gate.configured.get(incident.job)
@@ -313,7 +323,8 @@ class IncidentKeeper:
         at = incident.failed_time or 0
         series = dataclasses.replace(judge_row(row), first=at, last=at, count=1)
         self._listed[name] = _Place(job.name, node)
-        self.open[job.name] = {**self.open.get(job.name, {}), node: (series,)}
+        self._open[job.name] = {**self._open.get(job.name, {}), node: (series,)}
+        self._open_view = None
 
     async def _send(
         self, name: str, incident: Incident, latest: RunRecord | None, job: Job | None, *, is_overdue: bool
