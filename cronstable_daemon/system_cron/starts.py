@@ -9,6 +9,7 @@ import os
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from datetime import tzinfo
 from functools import cache
 from typing import Final
 
@@ -67,9 +68,10 @@ def _select_in_crontab(
         return
     lines = _read_certain_lines(crontab, machine, process)
     accepts = cache(lambda user, home: _accepts_account(machine, crontab.cron, user, home))
+    read_zone = cache(lambda name: None if name is None else find_zone(name))
     for each in duplicates:
         line = lines.get(each.number)
-        if line is None or not _is_due(line, each.job.name, line.zone or machine.zone, at):
+        if line is None or not _is_due(line, each.job.name, read_zone(line.zone or machine.zone), at):
             continue
         if accepts(line.user, line.variables.get("HOME")):
             yield each
@@ -100,9 +102,8 @@ def _read_certain_lines(crontab: Crontab, machine: Machine, process: CronProcess
     return {entry.line.number: entry.line for entry in entries if entry.line.number not in in_doubt}
 
 
-def _is_due(line: CronLine, job: str, zone_name: str | None, at: EpochSeconds) -> bool:
+def _is_due(line: CronLine, job: str, zone: tzinfo | None, at: EpochSeconds) -> bool:
     """Return True if the line is due. For cronie's random times, the time that the import has drawn stands in."""
-    zone = None if zone_name is None else find_zone(zone_name)
     if zone is None:
         return False
     schedule = Schedule.parse(line.delayed, job_name=job, zone=zone)
