@@ -132,9 +132,9 @@ class Process:
         return self.exit_code if self.killed_by is None else -self.killed_by
 
     async def wait_for_output(self, streams):
-        written = [stream for stream in streams if getattr(self, stream)]
-        await (anyio.lowlevel.checkpoint() if written else self.wait())
-        return written
+        has_output = any(getattr(self, stream) for stream in streams)
+        await (anyio.lowlevel.checkpoint() if has_output else self.wait())
+        return [stream for stream in streams if getattr(self, stream)]
 
     @property
     def is_over(self):
