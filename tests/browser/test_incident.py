@@ -124,6 +124,8 @@ def test_the_address_keeps_zone_filter_search_and_order(troubled, open_page):
 @pytest.mark.parametrize("width", [390, 1280])
 def test_long_names_and_errors_do_not_overflow(troubled, open_page, width):
     page = open_page(troubled.url, size=(width, 844), reduced_motion="reduce")
+    end = row(page, LONG_NAME).locator(".name").get_by_text(LONG_NAME[-8:], exact=True)
+    expect(end).to_be_in_viewport(ratio=0.9)  # Names that begin alike differ there.
     assert list_problems(page, troubled.url, OVERFLOWING) == {}
 
 

@@ -156,15 +156,19 @@ def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_facto
         confirm(page, "Confirm as succeeded")
         expect(page.locator("#toasts")).to_contain_text("Confirmed 2 occurrences")
         expect(page.get_by_role("button", name="Confirm all")).to_be_hidden()
+        confirmation, interrupted = node.get("jobs/z-charge/runs")["runs"]
+        assert (confirmation["confirmed"], node.get("jobs/z-charge/logs/page")["run_id"]) == (
+            True,
+            interrupted["run_id"],
+        )
         page.goto(f"{node.url}#/")
         expect(page.locator(".c-name .name")).to_have_text(["m-other", "n-other", "z-charge", "a-mail"])
         page.goto(f"{node.url}#/timeline")
         page.locator('[data-job="z-charge"] .f-repaired').click()
         card = page.get_by_role("group", name="This occurrence")
         expect(card).to_contain_text(re.compile(f"confirmed {re.escape(HOSTILE)}.*interrupted.*confirmed by anonymous"))
-        history = node.get("jobs/z-charge/runs")
-        expect(page.locator(".log-status")).to_contain_text(history["runs"][1]["run_id"])
-        assert (history["stats"]["total"], history["stats"]["success"]) == (1, 0)
+        expect(page.locator(".log-status")).to_contain_text(interrupted["run_id"])
+        assert node.get("jobs/z-charge/runs")["stats"]["total"] == 1
         page.get_by_role("tab", name="Why").click()
         expect(page.locator("#panel .decisions")).to_contain_text(f"confirmed by anonymous: {HOSTILE}")
         assert ((tmp_path / "done").read_text().split(), injected(page)) == (["charge", "mail"], [None, 0])

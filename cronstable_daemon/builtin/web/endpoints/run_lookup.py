@@ -74,12 +74,15 @@ def _find_newest_row(runs: JobRuns, snapshot: HostSnapshot) -> str:
         _, newest = (own or active)[-1]
         return newest.key.run_id
     last = None if runs.last is None else runs.last.run
+    history = [row for row in runs.history if row.key.run_id and not row.confirmed]
+    if last is not None and last.confirmed:  # Nothing ran for it, so it has no output.
+        last = max(history, key=get_start, default=last)
     unended = [run for _, run in _list_unended(runs)]
     if not unended and (last is None or not last.interrupted):
         return "" if last is None else last.key.run_id
     # A lost node's run has no row for a while, and then gets it after the rows of newer runs.
     known: list[LiveRun | RunRecord] = [] if last is None else [last]
-    known += [*runs.history, *unended]
+    known += [*history, *unended]
     started = (run for run in known if run.key.run_id)
     return max(started, key=get_start).key.run_id
 

@@ -21,7 +21,7 @@ _BY_JOB: Final = ("jobs", "owed")
 _QUOTING_CONDITIONS: Final = {
     "report-undelivered": "a report was not delivered",
     "peer-report-undelivered": "a report of another node was not delivered",
-    "cron-warning": "cron runs the line of an imported job",
+    "cron-warning": "cron runs the line of an imported job, or a moved crontab has changed",
     "reload": "the files have an error",
 }
 """What replaces the message of a condition or a trouble."""

@@ -4,9 +4,6 @@ import { renderNodeLink } from "./address.js";
 import { h, renderButton, renderIcon, renderMessage } from "./dom.js";
 import { capitalize, formatAge, renderTime, renderTimedMessage } from "./format.js";
 
-// The text of these troubles begins with the name of a node, which must keep its case.
-const BEGIN_WITH_NAME = /^(different-jobs|node-unreachable|runs|peer-(log-store|plugin-broken|report-undelivered))$/;
-
 /** Update the banners in `list`. Unchanged ones stay, so that screen readers do not repeat them. */
 export function updateBanners(list, model) {
   const wanted = collectBanners(model);
@@ -34,7 +31,8 @@ function collectBanners(model) {
   // A balancer may choose a node of 2.10, which sends only its conditions.
   for (const { reason, severity, message } of summary?.troubles ?? summary?.conditions ?? []) {
     if (severity === "note") continue; // the Cluster view has it
-    const body = renderTimedMessage(BEGIN_WITH_NAME.test(reason) ? message : capitalize(message));
+    const beginsWithNode = model.members.some(({ node }) => message.startsWith(node)); // a name keeps its case
+    const body = renderTimedMessage(beginsWithNode ? message : capitalize(message));
     banners.set(reason, { tone: severity === "warning" ? "warn" : "bad", body });
   }
   if (summary?.reload?.ok === false) banners.set("reload", { body: renderReloadError(summary.reload) });

@@ -2,6 +2,7 @@
 // The page's Content-Security-Policy enforces this with trusted types.
 
 const SVG = "http://www.w3.org/2000/svg";
+const KEPT_END = 8; // the characters at the end of a name that always show
 
 /** Create an HTML element. `props` holds attributes (null and false are omitted), `on` listeners and `data`. */
 export function h(tag, props = {}, ...children) {
@@ -144,6 +145,15 @@ export function renderButton(icon, text, onClick, { quiet = false, iconOnly = fa
 /** Create a button that looks like a link, for the name of a job or run. */
 export function renderLink(text, onClick, props = {}) {
   return h("button", { type: "button", class: "name", ...props, on: { click: onClick } }, text);
+}
+
+/** Like `renderLink`, for a job in a row. A long name is cut in the middle, because names often begin alike. */
+export function renderJobLink(name, onClick, props = {}) {
+  const characters = [...name];
+  if (characters.length <= 2 * KEPT_END) return renderLink(name, onClick, props);
+  const parts = [characters.slice(0, -KEPT_END), characters.slice(-KEPT_END)];
+  const spans = parts.map((part) => h("span", {}, part.join("")));
+  return renderLink(spans, onClick, { class: "name split", "aria-label": name, ...props });
 }
 
 /** Create grey inline text. */

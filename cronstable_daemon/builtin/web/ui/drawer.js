@@ -207,7 +207,8 @@ export class Drawer {
     const incidents = job.incident || job.undone ? this.#model.incidents.length : 0;
     this.others.hidden = incidents < 2;
     if (this.#tab === "why") this.#drawFlow(job);
-    const newest = this.#startedRun ?? job.running_on?.at(-1).run_id ?? job.last_run?.run_id;
+    const lastRun = job.last_run?.confirmed ? null : job.last_run?.run_id;
+    const newest = this.#startedRun ?? job.running_on?.at(-1).run_id ?? lastRun;
     if (job.runs_source) this.#log?.followRun(newest);
   }
 

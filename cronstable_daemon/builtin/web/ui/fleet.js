@@ -1,7 +1,7 @@
 // The Cluster view's table of jobs by nodes, built from the status that the nodes share.
 
 import { parseAddress } from "./address.js";
-import { h, renderDim, renderHidden, renderHint, renderIcon, renderLink, setChildren } from "./dom.js";
+import { h, renderDim, renderHidden, renderHint, renderIcon, renderJobLink, setChildren } from "./dom.js";
 import { compareNames, formatAge, formatDuration, formatExit, formatSpan, formatTime, getRunState } from "./format.js";
 import { VirtualList } from "./rows.js";
 import { renderChip } from "./table.js";
@@ -111,7 +111,7 @@ export class FleetTable {
   }
 
   #createRow(name) {
-    const link = renderLink(name, () => this.#actions.show(name, "log"));
+    const link = renderJobLink(name, () => this.#actions.show(name, "log"));
     const heading = h("div", { role: "rowheader", class: "c-name" }, link);
     const cells = this.#fleet.nodes.map(() => h("div", { role: "cell" }));
     return h("div", { role: "row", class: "row", data: { job: name } }, heading, cells);

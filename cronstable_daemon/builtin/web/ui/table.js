@@ -1,7 +1,7 @@
 // The Jobs view: filters, search and the job table.
 
 import { setOptions } from "./address.js";
-import { listChains } from "./audit/cells.js";
+import { formatDate, listChains } from "./audit/cells.js";
 import { renderSparkline } from "./charts.js";
 import { holdClicks } from "./clicks.js";
 import {
@@ -11,7 +11,7 @@ import {
   renderHidden,
   renderHint,
   renderIcon,
-  renderLink,
+  renderJobLink,
   setChildren,
   setText,
   updateTree,
@@ -24,6 +24,7 @@ import {
   formatDuration,
   formatExit,
   formatSpan,
+  formatTime,
   getRowTime,
   getRunState,
   isUtc,
@@ -357,7 +358,7 @@ export class JobsView {
   #createRow(name) {
     const cell = (kind, ...children) => h("div", { role: "cell", class: `c-${kind}` }, children);
     const change = () => this.#selection.toggle(name);
-    const link = renderLink(name, () => this.#actions.show(name, chooseTab(this.#model.jobs.get(name))));
+    const link = renderJobLink(name, () => this.#actions.show(name, chooseTab(this.#model.jobs.get(name))));
     return h(
       "div",
       { role: "row", class: "row", data: { job: name } },
@@ -519,7 +520,15 @@ export function renderHandle({ handle }) {
 
 /** Say when a job's pause and its mute end. */
 function renderEnds({ paused, muted }) {
-  const renderEnd = (word, until) => h("span", { class: "until" }, `${word} until `, renderTime(until));
+  const renderEnd = (word, until) => {
+    const [date, clock] = formatTime(until).split(" "); // a phone has no room for more
+    return h(
+      "span",
+      { class: "until" },
+      `${word} until `,
+      renderTime(until, `${formatDate(date)} ${clock.slice(0, 5)}`),
+    );
+  };
   return [paused?.until && renderEnd("paused", paused.until), muted?.until && renderEnd("muted", muted.until)];
 }
 

@@ -1,7 +1,7 @@
 // The Timeline view: a grid of jobs by time, in which each cell shows the worst fate of its occurrences.
 
 import { parseAddress, setOptions } from "../address.js";
-import { h, renderButton, renderIcon, renderLink, setChildren, setText, updateTree } from "../dom.js";
+import { h, renderButton, renderIcon, renderJobLink, setChildren, setText, updateTree } from "../dom.js";
 import { capitalize, formatCount, formatTime, formatZone, now, renderTime } from "../format.js";
 import { VirtualList } from "../rows.js";
 import { createMatcher } from "../search.js";
@@ -311,7 +311,7 @@ export class TimelineView {
     if (inputs.every((input, place) => input === element.inputs?.[place])) return;
     element.inputs = inputs;
     const title = parents ? `${name}\nafter ${parents.join(", ")}` : name;
-    const link = renderLink(name, () => this.#actions.show(name, "history"), { title });
+    const link = renderJobLink(name, () => this.#actions.show(name, "history"), { title });
     const cells = this.#edges.slice(0, -1).map((start, column) => renderCell(inputs[0], column, start));
     cells.find((cell) => cell.dataset.at === openedAt)?.setAttribute("aria-current", "true");
     updateTree(element, [h("div", { role: "rowheader" }, depth ? renderIcon("child") : null, link), ...cells]);
