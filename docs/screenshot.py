@@ -82,6 +82,7 @@ def save(page: Page, path: Path, last: str) -> None:
     """Save the page down to the end of the element ``last``."""
     expect(page.locator("#link")).to_have_text("live")
     expect(page.locator(".banner")).to_have_count(0)
+    expect(page.locator("#zone")).to_contain_text(f"{NOW:%H}:1")  # The page begins with the browser's own clock.
     page.mouse.move(0, 0)
     box = page.locator(last).last.bounding_box()
     page.screenshot(path=path, clip={"x": 0, "y": 0, "width": WIDTH, "height": box["y"] + box["height"] + 12})
