@@ -21,6 +21,8 @@ CHANGED = {
     # The end of stdout is kept by default.
     "/jobs/fails/logs/page 200 hint": "null",
     "/jobs/fails/logs/search?text=caf 200 hint": "null",
+    # This counts appends. Two runs end at the very instant of a stamp, and now before it, so they need no further one.
+    "/cluster 200 claims won": "13",
 }
 """The present value of each field that has changed on purpose since the last release."""
 VARYING = ("version", "run_id", "last_contact", "expiry", "identity")

@@ -94,8 +94,7 @@ class CancelCommands:
         is_unsure = False
         is_per_node = self._own.is_per_node(job)
         repeating = self._list_repeating(job)
-        ids = None if command.runs is None else frozenset(self._work.describe(job).select(command, published=()))
-        found.add(await self._cancel_here(job, ids, by))
+        found.add(await self._cancel_here(job, self._select_own(command), by))
         is_known = self._own.find_job(job) is not None
         if is_per_node and not command.all_nodes:
             if not found.confirmed:
@@ -110,17 +109,27 @@ class CancelCommands:
             found.silent = [node for node in self._list_silent(job) if node not in covered]
             is_unsure = bool(found.doubts or found.silent) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
         await self._doubt_unstored(job, found, repeating)
-        covers_retries = command.runs is None or command.pending
-        if covers_retries and is_per_node and command.all_nodes:
-            await self._doubt_retries_elsewhere(job, found)
-        if covers_retries and not found.confirmed:
-            await self._cancel_stored_retries(job, found)
+        if command.runs is None or command.pending:
+            await self._settle_retries(job, found, on_each_node=bool(is_per_node) and command.all_nodes)
         if found.confirmed:
             found.stuck = self._describe_stuck(job, {each.node for each in found.confirmed})
             return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())
         if not (is_known or found.spared or any(doubt.has_run for doubt in found.doubts)):
             return NoSuchJob(job)
         return await self._refuse(job, found, is_unsure=is_unsure)
+
+    def _select_own(self, command: CancelRun) -> frozenset[str] | None:
+        """Return the ids of this node's work that the command covers, or None for all."""
+        if command.runs is None:
+            return None
+        return frozenset(self._select(command, self._work.describe(command.job), self._replica.node))
+
+    async def _settle_retries(self, job: str, found: CancelAnswers, *, on_each_node: bool) -> None:
+        """Cancel or doubt the retries that no node has answered for."""
+        if on_each_node:
+            await self._doubt_retries_elsewhere(job, found)
+        if not found.confirmed:
+            await self._cancel_stored_retries(job, found)
 
     async def _refuse(self, job: str, found: CancelAnswers, *, is_unsure: bool) -> Refused:
         """Say why nothing was cancelled. The refusal is temporary if a run or a retry may exist all the same."""
@@ -250,7 +259,7 @@ class CancelCommands:
             known = "was last seen running the job" if has_run else "may have a run or a retry of the job"
             found.doubts.append(Doubt(node, f"{node} {known}, and was not reached ({describe_error(error)})", has_run))
             return
-        ids = work.select(command, self._list_published(job, node))
+        ids = self._select(command, work, node)
         if ids and work.is_per_node and may_spare:
             found.spared.append(node)
         elif ids:
@@ -262,8 +271,10 @@ class CancelCommands:
                 return
         found.answered.append(node)
 
-    def _list_published(self, job: str, node: str | None) -> list[str]:
-        return [run.key.run_id for place, run in self._replica.table.list_running(job) if place == node]
+    def _select(self, command: CancelRun, work: Work, node: str | None) -> tuple[str, ...]:
+        """Return the ids in a node's ``work`` that the command covers."""
+        published = [run.key.run_id for place, run in self._replica.table.list_running(command.job) if place == node]
+        return work.select(command.runs, published, pending=command.pending)
 
     async def _cancel_on_leader(self, command: CancelRun, by: str, found: CancelAnswers) -> None:
         job = command.job
@@ -271,7 +282,7 @@ class CancelCommands:
             return
         try:
             work = await self._leader.ask(AskWork(job), Work)
-            if ids := work.select(command, self._list_published(job, leader)):
+            if ids := self._select(command, work, leader):
                 found.add(await self._leader.ask(AskCancel(job, ids, by), Cancelled))
         except OSError as error:
             text = f"attempts of the job may still wait or run, because {describe_error(error)}"

@@ -5,7 +5,6 @@ import math
 import anyio
 import pytest
 
-from cronstable.api import CancelRun
 from cronstable_daemon.features.control.rules.cancelling import Work
 from tests.daemons import DUE, virtual
 from tests.scenarios.access.sites import CONTROL, SITES, StoreSite, Web, job
@@ -72,8 +71,7 @@ async def test_a_retry_on_another_node_is_cancelled_only_if_it_is_named(cancels)
     ],
 )
 def test_a_node_of_the_last_release_is_asked_to_cancel_only_what_was_seen(ids, published, pending, selected):
-    command = CancelRun("sync", runs=("seen",), pending=pending)
-    assert Work(ids, is_per_node=False).select(command, published) == selected
+    assert Work(ids, is_per_node=False).select(["seen"], published, pending=pending) == selected
 
 
 @virtual

@@ -8,7 +8,6 @@ from cronstable.model.cluster_runs import Cancelled, CancelReport
 from cronstable.model.job import Job
 from cronstable.model.open_run import needs_repeat
 from cronstable.model.runs import LiveRun, Trigger
-from cronstable.plugin.contract.commands import CancelRun
 from cronstable_daemon.refusals.codes import Code, Refusal
 
 
@@ -28,14 +27,14 @@ class Work(Struct, frozen=True):
     is_per_node: bool
     started: dict[str, str] | None = None
 
-    def select(self, command: CancelRun, published: Collection[str]) -> tuple[str, ...]:
-        """Return the ids that the command covers. ``published`` has the runs that the node has last shared."""
-        if command.runs is None:
+    def select(self, runs: Collection[str] | None, published: Collection[str], *, pending: bool) -> tuple[str, ...]:
+        """Return the ids that a ``CancelRun`` covers. ``published`` has the runs that the node has last shared."""
+        if runs is None:
             return self.ids
         if self.started is None:
-            return self._select_by_published(set(command.runs), published, pending=command.pending)
-        named = {self.started[run] for run in command.runs if run in self.started}
-        if command.pending:
+            return self._select_by_published(set(runs), published, pending=pending)
+        named = {self.started[run] for run in runs if run in self.started}
+        if pending:
             named |= set(self.ids).difference(self.started.values())
         return tuple(sorted(named))
 
