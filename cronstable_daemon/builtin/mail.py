@@ -453,7 +453,8 @@ def _has_run_here(report: Report) -> bool:
     """Return True if the report's run took place on the sending node."""
     if not report.job.options.runs_on(report.node):
         return False  # The sample of `test-alert` names this node for every job.
-    return report.record.node == report.node and report.record.started_at is not None
+    is_own_row = report.record.node in (None, report.node)  # Only the rows of other nodes always have a name.
+    return is_own_row and report.record.started_at is not None
 
 
 def _is_temporary(end: ProcessEnd) -> bool:

@@ -6,21 +6,23 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NoReturn
 
 import click
-from msgspec import structs
+from msgspec import Struct, structs
 
 from cronstable.config import Config, LoadResult
 from cronstable.model.finding import Severity
 from cronstable.model.job import Job
 from cronstable.model.printable import format_count
 from cronstable.system.text_files import MAX_CONFIG_BYTES
+from cronstable_daemon.builtin.answers.node import HealthJson
 from cronstable_daemon.cli.crontab_import import way_back
 from cronstable_daemon.cli.crontab_import.report import say
 from cronstable_daemon.cli.crontab_import.rewrite import Edit, apply_edits
 from cronstable_daemon.cli.loading import load_once, print_findings
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
+from cronstable_daemon.cli.remote.node_options import select_node
 from cronstable_daemon.cli.service_user import explain_refused_users, find_service_user
 from cronstable_daemon.system_cron import marks, notes, syntax
-from cronstable_daemon.system_cron.changes import ChangeKind, find_changes
+from cronstable_daemon.system_cron.changes import Change, ChangeKind, find_changes
 from cronstable_daemon.system_cron.crons import Cron
 from cronstable_daemon.system_cron.duplicates import find_duplicates
 from cronstable_daemon.system_cron.machine import Machine
@@ -36,6 +38,14 @@ _CONFIG_OPTION: Final = click.option(
 )
 
 
+class _Obstacle(Struct, frozen=True):
+    """Why a crontab cannot leave cron. ``has_no_lines``: the lines of its jobs are gone, which a daemon tells too."""
+
+    crontab: str
+    text: str
+    has_no_lines: bool = False
+
+
 @click.group("switch")
 def switch_command() -> None:
     """Move the imported lines out of cron, or back.
@@ -49,7 +59,7 @@ def switch_command() -> None:
 @switch_command.command("from-cron")
 @_CONFIG_OPTION
 @click.pass_context
-def from_cron_command(context: click.Context, path: str) -> None:
+def from_cron_command(context: click.Context, path: str) -> int:
     """Take the imported lines out of cron. They become comments, so start the service afterwards.
 
     \b
@@ -57,6 +67,7 @@ def from_cron_command(context: click.Context, path: str) -> None:
 
     A line leaves cron only if the configuration has its job from `import crontab --all --into`. Nothing changes if the
     configuration has an error, if a crontab has been edited since the import, or if one cannot be written.
+    While the daemon runs, an edited crontab does not hold the others back.
     """
     machine = context.find_object(Machine) or Machine()  # A test passes its own.
     config = _load(path)
@@ -67,24 +78,42 @@ def from_cron_command(context: click.Context, path: str) -> None:
         _refuse([problem, _FOR_PRINTED_FILE])
     crontabs = _read_crontabs(machine, jobs)
     leaving = _find_active_lines(crontabs, jobs)
-    problems = [*_check_service(machine), *_check_files(crontabs, jobs), *_check_jobs(config, machine, leaving)]
-    if problems:
-        _refuse(problems)
+    obstacles = [*_check_files(crontabs, jobs), *_check_jobs(config, machine, leaving)]
+    problems = list(_check_service(machine))
+    # A refusal keeps the service from starting. Once it runs, a refusal would only let other jobs go on to run twice.
+    if problems or (obstacles and not _is_daemon_running(path)):
+        _refuse([*problems, *(each.text for each in obstacles)])
+    obstacles = [each for each in obstacles if not each.has_no_lines]
+    for each in obstacles:
+        crontabs.pop(each.crontab, None)
+        leaving.pop(each.crontab, None)
     edits = list(_plan_edits(machine, crontabs, leaving, jobs))
     changes = find_changes(jobs, machine, machine.host)
     try:
         apply_edits(edits)
     except OSError as error:
         _refuse([f"{error.filename} cannot be replaced: {error.strerror}"])
-    for crontab in sorted({each.crontab for each in changes if each.kind is ChangeKind.VARIABLE}):
+    with_new_variables = {each.crontab for each in changes if each.kind is ChangeKind.VARIABLE}
+    for crontab in sorted(with_new_variables.intersection(crontabs)):
         say(f"warning: a variable of {crontab} has changed; its jobs keep their own, and the warning about that ends")
     count = sum(map(len, leaving.values()))
     if count:
         click.echo(
             f"Took {format_count(count, 'line')} out of cron. The imported jobs run only while the service does."
         )
-    else:
+    elif not obstacles:
         click.echo("The imported lines have already left cron.")
+    for each in obstacles:
+        say(f"{each.text}; that crontab was not changed")
+    return 1 if obstacles else 0
+
+
+def _is_daemon_running(path: str) -> bool:
+    try:
+        select_node(url=None, socket=None, config=path, token_file=None).get(HealthJson, "/healthz")
+    except click.ClickException:
+        return False
+    return True
 
 
 def _refuse(problems: Sequence[str]) -> NoReturn:
@@ -170,7 +199,7 @@ def _check_service(machine: Machine) -> Iterator[str]:
         yield refusal
 
 
-def _check_files(crontabs: dict[str, list[str]], jobs: Sequence[Job]) -> Iterator[str]:
+def _check_files(crontabs: dict[str, list[str]], jobs: Sequence[Job]) -> Iterator[_Obstacle]:
     """Name each file whose jobs may no longer be what their crontab says."""
     checksums = {path: marks.hash_content(lines) for path, lines in crontabs.items()}
     groups = defaultdict[tuple[str, str], list[Job]](list)
@@ -185,18 +214,14 @@ def _check_files(crontabs: dict[str, list[str]], jobs: Sequence[Job]) -> Iterato
         if any(line.startswith(MARK) for line in lines):
             continue  # These jobs have left cron before, and a new import would pass over their lines.
         if not lines:
-            yield (
-                f"{path} no longer has the lines of {file}; delete that file's `crontabChecksum` to keep its jobs, "
-                "or delete the file to drop them"
-            )
+            remedy = "delete that file's `crontabChecksum` to keep its jobs, or delete the file to drop them"
+            yield _Obstacle(path, f"{path} no longer has the lines of {file}; {remedy}", has_no_lines=True)
         else:
-            yield (
-                f"{path} has changed since the import; delete {file} and import again, "
-                "or delete its `crontabChecksum` to keep its jobs as they are"
-            )
+            remedy = f"delete {file} and import again, or delete its `crontabChecksum` to keep its jobs as they are"
+            yield _Obstacle(path, f"{path} has changed since the import; {remedy}")
 
 
-def _check_jobs(config: Config, machine: Machine, leaving: dict[str, dict[int, Job]]) -> Iterator[str]:
+def _check_jobs(config: Config, machine: Machine, leaving: dict[str, dict[int, Job]]) -> Iterator[_Obstacle]:
     """Name each line that would run neither under cron nor in the daemon, or in both."""
     node = machine.host if config.cluster is None else config.cluster.node_name
     running = [job for job in config.jobs if job.options.enabled and job.options.runs_on(node)]
@@ -206,11 +231,12 @@ def _check_jobs(config: Config, machine: Machine, leaving: dict[str, dict[int, J
             spare[_get_line(job)] -= 1
             if spare[_get_line(job)] < 0:
                 remedy = f"enable {job.name} at {job.source}, or delete that job to leave the line with cron"
-                yield f"{path}:{number}: no job would run this line here; {remedy}"
+                yield _Obstacle(path, f"{path}:{number}: no job would run this line here; {remedy}")
     for each in find_duplicates(running, machine, machine.host):
         if each.number not in leaving.get(each.crontab, {}):
             remedy = f"remove the line, or the job at {each.job.source}"
-            yield f"{each.crontab}:{each.number}: cron would go on to run the command of {each.job.name}; {remedy}"
+            text = f"{each.crontab}:{each.number}: cron would go on to run the command of {each.job.name}; {remedy}"
+            yield _Obstacle(each.crontab, text)
 
 
 @switch_command.command("to-cron")
@@ -236,10 +262,12 @@ def to_cron_command(context: click.Context, path: str, is_all: bool) -> int:
         _refuse([f"{error.filename} cannot be read: {error.strerror}; repeat the command with sudo"])
     config = _load_for_way_back(path, is_all=is_all)
     kept: dict[str, dict[int, Job]] = {}
+    changes: list[Change] = []
     if config is not None:
         machine = machine.named_as_in(config.jobs)
+        changes = find_changes(config.jobs, machine, machine.host)
         if not is_all:
-            kept = way_back.find_lines_to_keep(machine, config)
+            kept = way_back.find_lines_to_keep(machine, config, changes)
     count = 0
     errors = []
     # The service has stopped, so one file that cannot be written must not keep the others from cron.
@@ -254,7 +282,7 @@ def to_cron_command(context: click.Context, path: str, is_all: bool) -> int:
     else:
         result = way_back.Result(machine, config, [job for lines in kept.values() for job in lines.values()])
         errors += result.list_errors(is_last_server=is_all)
-        remarks = list(result.list_remarks(is_last_server=is_all))
+        remarks = [*result.describe_edits(changes), *result.list_remarks(is_last_server=is_all)]
     for message in (*errors, *remarks):
         say(message)
     return 1 if errors else 0

@@ -31,6 +31,6 @@ def list_advisories(jobs: Sequence[Job], cluster: Mapping[str, Json]) -> Iterato
     elects = bool(cluster.get("electLeader"))
     groups = group_by_crontab(duplicates).values()
     texts = [(describe_crontab(lines, elects=elects), describe_remedy(lines)) for lines in groups]
-    texts += map(describe_group, group_changes(select_lasting(changes)))
+    texts += [describe_group(each, in_cluster=bool(cluster)) for each in group_changes(select_lasting(changes))]
     for message, hint in texts:
         yield MachineProblem((), message, Severity.ADVISORY, hint=hint, subject="the crontabs of this machine")

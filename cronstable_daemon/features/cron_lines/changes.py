@@ -38,19 +38,21 @@ def group_changes(changes: Iterable[Change]) -> list[list[Change]]:
     return list(groups.values())
 
 
-def describe_group(group: Sequence[Change]) -> tuple[str, str]:
+def describe_group(group: Sequence[Change], *, in_cluster: bool) -> tuple[str, str]:
     """Return what has happened to one of the groups, and the remedy."""
     lines = format_names(list(dict.fromkeys(f"line {each.number}" for each in group)), NAMED_LINES)
     names = format_names([each.job.name for each in group], NAMED_LINES)
     jobs = f"job {names}" if len(group) == 1 else f"jobs {names}"
     files = " and ".join(sorted({each.job.source.rpartition(":")[0] for each in group}))
     text = _TEXTS[group[0].kind].format(crontab=group[0].crontab, lines=lines, jobs=jobs)
+    if in_cluster:
+        files = f"the site's copy of {files}"  # The next deployment would undo an edit on one node.
     return escape_line(text), escape_line(_REMEDIES[group[0].kind].format(files=files))
 
 
-def describe_changes(changes: Iterable[Change], separator: str) -> str:
+def describe_changes(changes: Iterable[Change], separator: str, *, in_cluster: bool) -> str:
     """Describe the changes of several crontabs, each with its remedy."""
-    parts = ["; ".join(describe_group(group)) for group in group_changes(changes)]
+    parts = ["; ".join(describe_group(group, in_cluster=in_cluster)) for group in group_changes(changes)]
     if rest := parts[NAMED_CRONTABS:]:
         parts[NAMED_CRONTABS:] = [f"and {format_count(len(rest), 'more such change')}"]
     return separator.join(parts)

@@ -91,7 +91,7 @@ class CrontabWatch:
         elects = config.cluster is not None and config.cluster.elect_leader
         warnings = [describe_all(duplicates, "; ", elects=elects)] if duplicates else []
         if lasting := select_lasting(self._changes):
-            warnings.append(describe_changes(lasting, "; "))
+            warnings.append(self._describe(lasting, "; "))
         self.warning = "; ".join(warnings)
         news = self._take_news([*duplicates, *self._changes])
         if lines := [each for each in news if isinstance(each, Duplicate)]:
@@ -105,15 +105,18 @@ class CrontabWatch:
     def _tell_changes(self, changes: Sequence[Change]) -> None:
         """Send all changes to the site. Each address that got cron's mail learns only of its own jobs."""
         cause = ReloadCause.CRONTAB_CHANGED
-        self._log.warning("%s", describe_changes(changes, "; "))
-        self._reports.announce(self._make_message(cause, describe_changes(changes, "\n")))
+        self._log.warning("%s", self._describe(changes, "; "))
+        self._reports.announce(self._make_message(cause, self._describe(changes, "\n")))
         by_owner: dict[tuple[str, str], list[Change]] = {}
         for each in changes:
             if mailto := _find_mailto(each.job):
                 by_owner.setdefault(identify_section("mailto", mailto), []).append(each)
         for own in by_owner.values():
-            message = self._make_message(cause, describe_changes(own, "\n"))
+            message = self._make_message(cause, self._describe(own, "\n"))
             self._reports.announce_to_owner(message, _find_mailto(own[0].job))
+
+    def _describe(self, changes: Sequence[Change], separator: str) -> str:
+        return describe_changes(changes, separator, in_cluster=self._loaded.config.cluster is not None)
 
     def _make_message(self, cause: ReloadCause, text: str) -> HealthChange:
         node, hostname = self._loaded.node, self._loaded.hostname

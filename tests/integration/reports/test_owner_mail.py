@@ -119,9 +119,9 @@ OF_WEB1 = {"importedFrom": {"host": "web1"}}
 async def test_only_the_jobs_own_server_sends_to_a_name(host, program, raw, node, host_name, is_home):
     to = "ann, bob@localhost, ops@example.org"
     settings = mail.parse_mailto({"to": to, "from": "ann", "smtpHost": str(program)})
-    await mailto.make(settings, host).send(
-        replace(make_failure(user=OTHER.pw_name, raw=raw), node=node, host=host_name)
-    )
+    report = make_failure(user=OTHER.pw_name, raw=raw)
+    on_web1 = replace(report.record, node="web1")
+    await mailto.make(settings, host).send(replace(report, record=on_web1, node=node, host=host_name))
     process, *headers = read_seen(program)[:3]
     at_home = [OTHER.pw_name, "From: ann", f"To: {to}"]
     assert [process.split()[0], *headers] == (
@@ -130,9 +130,10 @@ async def test_only_the_jobs_own_server_sends_to_a_name(host, program, raw, node
 
 
 @pytest.mark.parametrize(("keys", "sender"), [({}, OTHER.pw_name), ({"onNodes": ["web1"]}, "root")])
-async def test_only_a_job_that_has_failed_over_sends_as_its_user_there(host, program, keys, sender):
+@pytest.mark.parametrize("node_of_row", [None, "web2"])
+async def test_only_a_job_that_has_failed_over_sends_as_its_user_there(host, program, keys, sender, node_of_row):
     report = make_failure(user=OTHER.pw_name, raw=OF_WEB1 | keys)
-    report = replace(report, record=replace(report.record, node="web2"), node="web2", host="web2")
+    report = replace(report, record=replace(report.record, node=node_of_row), node="web2", host="web2")
     await mailto.make(mail.parse_mailto({"to": "ann", "smtpHost": str(program)}), host).send(report)
     process, _, to = read_seen(program)[:3]
     assert (process.split()[0], to) == (sender, "To: root")

@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+from cronstable_daemon.cli.crontab_import import switch
 from cronstable_daemon.system_cron.duplicates import find_duplicates
 from cronstable_daemon.system_cron.marks import MARK
 from tests.unit.cli.crontab_import.machines import CRONIE, DEBIAN, SPOOL, as_root
@@ -67,6 +68,17 @@ def test_a_refusal_changes_nothing(imported, name, old, new, cause):
     done = imported.leave_cron()
     assert (done.code, read_crontabs(imported)) == (1, before)
     assert cause in done.err
+
+
+@pytest.mark.parametrize(("other_crontab", "code"), [("", 0), (FILES[USER].replace(b"A=2", b"A=3"), 1)])
+def test_beside_a_running_daemon_one_crontab_holds_no_other_back(imported, monkeypatch, other_crontab, code):
+    imported.leave_cron()
+    imported.write({ROOT: FILES[ROOT], USER: other_crontab})
+    before = imported.read(USER)
+    monkeypatch.setattr(switch, "_is_daemon_running", lambda _: True)
+    done = imported.leave_cron()
+    assert (done.code, imported.read(USER), "has changed since the import" in done.err) == (code, before, bool(code))
+    assert imported.read(ROOT).endswith(f"\n{MARK}@daily /backup\n")
 
 
 def test_a_folder_without_imported_jobs_is_refused(server):

@@ -98,3 +98,21 @@ def test_a_broken_configuration_of_a_cluster_restores_nothing_unasked(server, br
     done = server.go_back()
     assert (done.code, list_active(server), "to-cron --all" in done.err) == (1, [], True)
     assert (server.go_back("--all").code, server.read(ROOT)) == (0, LINES)
+
+
+def test_an_edited_line_stays_marked_if_its_job_fails_over_and_is_named_otherwise(server):
+    join(server, ["clusterPolicy: Leader"])
+    server.write({ROOT: server.read(ROOT).replace("/bill", "/bill --new").replace("@daily /backup", "@hourly /backup")})
+    done = server.go_back()
+    assert (done.code, list_active(server)) == (1, ["@hourly /backup"])
+    assert f"cron now follows the edits of /{ROOT}, which web1.root.backup did not" in done.err
+
+
+def test_the_last_server_names_the_jobs_whose_lines_are_on_another(server):
+    join(server, [])
+    keys = "command: a, schedule: '@daily', importedFrom: {host: web2, crontab: /etc/crontab, lineChecksum: a}"
+    jobs = [f"{{name: {policy}, clusterPolicy: {policy}, {keys}}}" for policy in ("Leader", "EveryNode")]
+    server.write({"etc/cronstable.d/web2.yaml": f"jobs: [{', '.join(jobs)}]"})
+    done = server.go_back("--all")
+    assert done.code == 0
+    assert "cron runs Leader only after `cronstable switch to-cron --all` on web2" in done.err
