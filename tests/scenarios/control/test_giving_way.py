@@ -12,7 +12,7 @@ from cronstable.config import load
 from cronstable.config.keep_going import TolerantLoader
 from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
-from tests.terminal import type_in
+from tests.terminal import fetch, type_in
 
 SECRET = {"environment": [{"key": "PASSWORD", "fromFile": "secret"}]}
 DUMP = {"name": "dump", "command": "true", "schedule": "*/10 * * * * * *", **SECRET}
@@ -69,6 +69,8 @@ async def test_a_lone_node_leads_and_hands_over_once_to_a_whole_one(election):
         await site.wait_until(30.5)
         assert (broken.terms, whole.terms, whole.leads) == (1, 1, True)
         assert site.list_starts("nightly") == [("whole", 0)]
+        members = json.loads(await fetch(whole, "/members"))["members"]
+        assert {each["node"]: each.get("gives_way") for each in members} == {"broken": True, "whole": None}
         if election == "claims":
             assert sorted(at for _, at in site.list_starts("tick") if at >= -30) == list(range(-30, 31))
 
