@@ -132,6 +132,8 @@ class Process:
         return self.exit_code if self.killed_by is None else -self.killed_by
 
     async def wait_for_output(self, streams):
+        if "read" in vars(self):  # A story has replaced it, and decides when there is output.
+            return streams
         has_output = any(getattr(self, stream) for stream in streams)
         await (anyio.lowlevel.checkpoint() if has_output else self.wait())
         return [stream for stream in streams if getattr(self, stream)]
