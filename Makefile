@@ -139,7 +139,7 @@ mutants: $(READY) ## plant each fault of tests/mutants and name the test that ca
 bench: $(READY) ## print the figures of the docs (40 minutes); select with BENCH_ARGS="idle --jobs 1000"
 	@PATH="$$PATH:$(KUBERNETES)/bin" $(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
 
-compare: $(READY) ## measure a burst, the start and an aged site in turns with COMMIT=...; fails on a ratio above 1.2
+compare: $(READY) ## measure bursts, the start and an aged site in turns with COMMIT=...; fails on a ratio above 1.2
 	@$(CHECK_PYTHON)
 	@$(BIN)/python benchmarks/compare.py "$(COMMIT)" "$(PYTHON)" $(BENCH_ARGS)
 

@@ -1,0 +1,191 @@
+"""Prints the node's CPU time for commands, routes and an outage on a site with many jobs, on PostgreSQL."""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import threading
+import time
+import urllib.request
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, closing, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+from harness import Daemon, create_directory, find_free_ports, sleep_until, wait_for
+from setups import Server
+
+TIMEOUT = 300
+IDLE_CPU = 0.01
+"""A node is idle if it uses less CPU time than this in a second."""
+
+
+@dataclass(frozen=True)
+class Node:
+    """A daemon, and the program and the variables for its commands."""
+
+    daemon: Daemon
+    program: str
+    environ: Mapping[str, str]
+
+    def type_in(self, *words: str, user: str | None = None) -> None:
+        """Run a command. The code 1 is no failure, because it can say that something is to repair."""
+        environ = self.environ if user is None else {}
+        done = subprocess.run([self.program, *words], env=environ, user=user, capture_output=True, check=False)
+        if done.returncode > 1 or not done.stdout:
+            sys.exit(f"{words} has failed: {done.stderr.decode()}")
+
+    def request(self, path: str, body: object = None) -> None:
+        """Send a GET request, or a POST request with ``body``."""
+        data = None if body is None else json.dumps(body).encode()
+        url = f"http://127.0.0.1:{self.daemon.port}{path}"
+        request = urllib.request.Request(url, data, {"Content-Type": "application/json"})
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=TIMEOUT) as response:
+            response.read()
+
+    def wait_until_idle(self) -> float:
+        """Return the node's CPU time once it is idle."""
+
+        def is_idle() -> bool:
+            before = self.daemon.read_cpu_seconds()
+            time.sleep(1)
+            return self.daemon.read_cpu_seconds() - before < IDLE_CPU
+
+        wait_for(is_idle, "idle node", TIMEOUT)
+        return self.daemon.read_cpu_seconds()
+
+    def measure(self, title: str, action: Callable[[], None]) -> None:
+        """Print the CPU time of an action, with the work that follows it."""
+        before = self.daemon.read_cpu_seconds()
+        action()
+        print_row(title, self.wait_until_idle() - before)
+
+    def measure_command(self, *words: str) -> None:
+        """Like ``measure``, for a command."""
+        self.measure(f"`{' '.join(words)}`", partial(self.type_in, *words))
+
+
+def print_row(title: str, seconds: float) -> None:
+    """Print a row of the table."""
+    print(f"| {title} | {seconds:.2f} |", flush=True)
+
+
+@contextmanager
+def run_node(program: str, config: Path, port: int, directory: Path) -> Iterator[Node]:
+    """Start a daemon, and kill it afterwards."""
+    environ = {**os.environ, "STATE_DIRECTORY": str(directory), "CRONSTABLE_URL": f"http://127.0.0.1:{port}"}
+    command = [program, "-c", str(config)]
+    log = directory / "log"
+    with log.open("ab") as output, subprocess.Popen(command, env=environ, stdout=output, stderr=output) as process:
+        try:
+            daemon = Daemon(process, port, log, time.monotonic())
+            daemon.wait_until_up(TIMEOUT)
+            yield Node(daemon, program, environ)
+        finally:
+            process.kill()
+
+
+@dataclass(frozen=True)
+class Site:
+    """The files and the server of one node."""
+
+    program: str
+    directory: Path
+    port: int
+    url: str
+    names: list[str]
+
+    def run(self, due: float, **defaults: object) -> AbstractContextManager[Node]:
+        """Start the node. Each job is due once a day, at the time of ``due``."""
+        store = {"backend": "postgres", "postgres": {"url": self.url}}
+        sections = {"web": {"listen": [f"http://127.0.0.1:{self.port}"]}, "state": store, "cluster": store}
+        schedule = time.strftime("%S %M %H * * * *", time.gmtime(due))
+        jobs = [{"name": name, "command": f"true {name}", "schedule": schedule} for name in self.names]
+        config = self.directory / "jobs.yaml"
+        config.write_text(json.dumps({**sections, "defaults": defaults, "jobs": jobs}))
+        return run_node(self.program, config, self.port, self.directory)
+
+
+@contextmanager
+def create_site(program: str, count: int) -> Iterator[Site]:
+    """Yield a site whose jobs belong to a hundred teams."""
+    port, server_port = find_free_ports(2)
+    with create_directory() as directory, closing(Server(server_port)) as server:
+        server.start()
+        yield Site(program, directory, port, server.url, [f"team{i % 100:02}-job{i}" for i in range(count)])
+
+
+def measure_pauses(program: str, count: int) -> None:
+    """Pause and mute jobs. Each change also rewrites the node's copy."""
+    with create_site(program, count) as site, site.run(due=time.time() - 3600) as node:
+        node.wait_until_idle()
+        for words in ("pause --all", "resume --all", "mute team*", "unmute team*", "pause team*", "status"):
+            node.measure_command(*words.split())
+        node.measure_command("resume", site.names[0])
+        node.measure_command("resume", "team*")
+
+        def pause_singly() -> None:
+            for name in site.names[:20]:
+                node.request(f"/jobs/{name}/pause", {})
+
+        node.measure("20 times `POST /jobs/JOB/pause`", pause_singly)
+        node.measure("`POST /pause` for all jobs", partial(node.request, "/pause", {"all": True}))
+
+
+class Receiver(BaseHTTPRequestHandler):
+    """Counts the messages of a webhook."""
+
+    messages = 0
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["Content-Length"]))
+        Receiver.messages += 1
+        self.send_response(204)
+        self.end_headers()
+
+    def log_message(self, *_: object) -> None:
+        """Log nothing."""
+
+
+def measure_outage(program: str, count: int) -> None:
+    """Let the node be down while all jobs are due."""
+    with create_site(program, count) as site, HTTPServer(("127.0.0.1", 0), Receiver) as receiver:
+        threading.Thread(target=receiver.serve_forever, daemon=True).start()
+        webhook = {"url": {"value": f"http://127.0.0.1:{receiver.server_port}"}}
+        alert = {"groupInterval": 5, "report": {"webhook": webhook}}
+        due = time.time() + 20 + count / 250
+        run = partial(site.run, due, alert=alert, startingDeadlineSeconds=5)
+        with run() as node:
+            print_row("an ordinary start", node.wait_until_idle())
+        if time.time() > due:
+            sys.exit("the jobs were due before the outage, because the machine is too busy")
+        sleep_until(due + 6)
+        with run() as node:
+            wait_for(lambda: Receiver.messages, "alert", TIMEOUT)
+            node.wait_until_idle()
+            time.sleep(6)  # for the last group
+            seconds = node.wait_until_idle()
+            print_row(f"a start after the outage, with {Receiver.messages} messages", seconds)
+            for words in ("status", "runs", "audit --to-repair"):
+                node.measure_command(*words.split())
+            for path in ("/jobs", "/runs", "/audit/to-repair"):
+                node.measure(f"`GET {path}`", partial(node.request, path))
+
+
+def main() -> None:
+    """Print the table."""
+    parts = {"pauses": measure_pauses, "outage": measure_outage}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("part", choices=parts)
+    parser.add_argument("jobs", type=int)
+    parser.add_argument("--program", default=str(Path(sys.executable).with_name("cronstable")))
+    options = parser.parse_args()
+    print("| Action | The node's CPU time (s) |\n|---|--:|")
+    parts[options.part](options.program, options.jobs)
+
+
+if __name__ == "__main__":
+    main()
