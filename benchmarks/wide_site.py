@@ -31,10 +31,9 @@ class Node:
     program: str
     environ: Mapping[str, str]
 
-    def type_in(self, *words: str, user: str | None = None) -> None:
+    def type_in(self, *words: str) -> None:
         """Run a command. The code 1 is no failure, because it can say that something is to repair."""
-        environ = self.environ if user is None else {}
-        done = subprocess.run([self.program, *words], env=environ, user=user, capture_output=True, check=False)
+        done = subprocess.run([self.program, *words], env=self.environ, capture_output=True, check=False)
         if done.returncode > 1 or not done.stdout:
             sys.exit(f"{words} has failed: {done.stderr.decode()}")
 

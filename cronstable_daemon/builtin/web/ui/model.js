@@ -26,7 +26,6 @@ const STATES = {
   interrupted: { icon: "unknown", tone: "bad" },
   retrying: { icon: "waiting", tone: "bad" },
   ok: { icon: "ok", tone: "good" },
-  confirmed: { icon: "ok", tone: "dim" },
   cancelled: { icon: "cancelled", tone: "warn" },
   skipped: { icon: "off", tone: "dim" },
   missed: { icon: "alert", tone: "bad" },
@@ -44,6 +43,8 @@ const STATES = {
 
 /** Return the `text`, `icon` and `tone` of a state. A newer node may send a word that this page does not know. */
 export function getLook(state) {
+  // A confirmation has no state of its own in the commands, but it must not look like a run.
+  if (state === "confirmed") return { text: state, icon: "ok", tone: "dim" };
   return { text: state, ...(STATES[state] ?? STATES["not known here"]) };
 }
 
