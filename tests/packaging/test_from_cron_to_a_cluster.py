@@ -244,7 +244,7 @@ def test_servers_are_added_replaced_retired_and_taken_back_to_cron(database, boo
     web3.run(*NODES["Retire a server"])
     shell.run(f"rm {site}/web3.*", *PAGE["Let a job fail over"])
     web2.run("useradd -md /var/lib/ann ann", "echo sesame >/etc/cronstable.d/secrets/own")
-    deploy(shell, [web2, web4])
+    deploy(shell, [web4, web2])  # As above: the page asks for a deployment between two due times.
     assert "web3" not in web2.run("ls /etc/cronstable.d")
     assert web2.run("cat /etc/cronstable.d/secrets/own") == "sesame\n"
 
