@@ -176,4 +176,5 @@ def test_the_guard_tls_a_pipeline_and_the_end_of_a_node(lab):
 
     site.type_in(REMOVE, on=c, folder="~")
     folders = "/etc /home /opt /root /tmp /usr/local /var"
-    assert c.sh(f"find {folders} -name '*cronstable*'; grep -rlsF -e {c.token} -e change-me {folders} || true") == ""
+    # Only whole words count, because a manual page of Python has "vi-change-meta".
+    assert c.sh(f"find {folders} -name '*cronstable*'; grep -rlswF -e {c.token} -e change-me {folders} || true") == ""
