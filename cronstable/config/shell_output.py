@@ -88,7 +88,7 @@ def _parse(text: str) -> list[_Part]:
 
 
 def _follow(parts: Sequence[_Part], outer: _Streams, depth: int) -> Iterator[tuple[_Part, _Streams]]:
-    """Yield each command with the places of its streams. ``outer`` has those of the group around it."""
+    """Yield each command, and where its stdout and stderr go. ``outer`` says that for the group around ``parts``."""
     if depth > _MAX_DEPTH:
         return
     for index, part in enumerate(parts):

@@ -429,8 +429,9 @@ class PosixProcess:
         for stream in streams:
             self._pipes[stream].watch_first_output(partial(note_output, stream))
         await self._has_written_or_exited.wait()
-        silent = [stream for stream in streams if stream not in written and self._pipes[stream].fd is not None]
-        return [*written, *silent]
+        silent = [stream for stream in streams if stream not in written]
+        still_open = [stream for stream in silent if self._pipes[stream].fd is not None]
+        return [*written, *still_open]
 
     @property
     def is_over(self) -> bool:

@@ -21,7 +21,7 @@ class CronProcess(Struct, frozen=True):
     zone: str | None
 
     def sees(self, path: str, file: os.stat_result) -> bool:
-        """Return True if ``path`` is this file for the process. The cron of a container has other files."""
+        """Return True if the process finds ``file`` at ``path``. A cron in a container finds another file there."""
         try:
             return os.path.samestat(os.stat(self.root + path), file)
         except OSError:

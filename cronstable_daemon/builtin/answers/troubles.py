@@ -20,7 +20,9 @@ def list_troubles(summary: SummaryJson) -> list[TroubleJson]:
     troubles = [*_judge_leader(summary, conditions), *_judge_nodes(summary, conditions)]
     for reason, message in _join_store_errors(conditions).items():
         troubles.append({"reason": reason, "severity": _rate(reason, summary), "message": message})
-    if (runs := summary.get("runs")) and (note := runs.get("note")):
+    runs = summary.get("runs")
+    note = runs.get("note") if runs else None
+    if note:
         troubles.append({"reason": "runs", "severity": "warning", "message": note})
     if (reload := summary.get("reload")) and not reload["ok"]:
         beginning = "" if reload.get("faults") else "the configuration could not be reloaded: "

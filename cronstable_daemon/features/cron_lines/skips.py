@@ -28,7 +28,10 @@ READ_TIMEOUT: Final[Seconds] = 5.0
 
 
 class _MovedCrontab:
-    """A crontab with all its jobs. The line of a job that is not due must not pass for that of a due one."""
+    """Finds the active lines of one crontab that belong to imported jobs.
+
+    It compares the lines with all jobs of the crontab. With only the due jobs, it could give a line to the wrong job.
+    """
 
     def __init__(self, path: str, jobs: Sequence[Job]) -> None:
         self._path, self._jobs = path, jobs
