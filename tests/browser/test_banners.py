@@ -91,3 +91,14 @@ def test_a_node_that_never_leads_is_calm_until_nobody_else_can(daemons, open_pag
     expect(page.locator(".banner")).to_have_count(3)
     for part in ("[data-key=leader] article", "[data-key=nodes] article", "[data-key=reload] pre"):
         assert simplify(page.locator(part).inner_text()) in printed
+
+
+def test_the_members_name_a_node_that_gives_way(daemons, open_page, tmp_path, monkeypatch):
+    monkeypatch.setenv("CRONSTABLE_KEEP_GOING", "1")
+    cluster = {"backend": "filesystem", "filesystem": {"path": str(tmp_path / "election"), "ttl": 5}}
+    state = {"path": str(tmp_path / "state"), "topology": "shared"}
+    node = daemons({"name": "sync", "user": "who-has-left"}, cluster=cluster, state=state)
+    node.wait_for("cluster", lambda view: view and view.get("is_leader"))
+    page = open_page(f"{node.url}#/cluster")
+    roles = page.get_by_role("table", name="Members").locator("td:nth-child(3)")
+    expect(roles).to_have_text(["leader, gives way"])
