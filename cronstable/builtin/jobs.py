@@ -94,7 +94,7 @@ _FILES: Final = ConfigFragment(
             "type": "array",
             "items": {"type": "string"},
             "description": "The distributions of plugins that must be installed and work, with optional versions.",
-            "examples": [["cronstable>=2.10,<3"]],
+            "examples": [["cronstable>=3.0,<4"]],
         },
         "calendars": {
             "type": "object",

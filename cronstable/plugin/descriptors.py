@@ -8,12 +8,15 @@ from typing import Any
 from cronstable.model.finding import Problem
 from cronstable.model.job import JobOptions, Json
 
-API_VERSION: tuple[int, int] = (2, 10)
-"""The major and minor version of ``cronstable.api``. A plugin written for another major version is refused.
+API_VERSION: tuple[int, int] = (3, 0)
+"""The major and minor version of ``cronstable.api``.
 
-The API, the host and its plugins start at 2.0, because the public package index has an unrelated cronstable 1.x.
-Plugins require ``cronstable>=2.0,<3``, so that pip cannot choose that package as their host.
+The public package index has an unrelated cronstable 1.x. A plugin's lower bound, as in ``cronstable>=3.0,<4``, keeps
+pip from choosing that package as its host.
 """
+
+SUPPORTED_API_MAJORS = (2, 3)
+"""A plugin for any other major version is refused. API 3 has the hooks and descriptors of API 2."""
 
 IMPORT_PREFIX = "import "
 

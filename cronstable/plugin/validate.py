@@ -13,6 +13,7 @@ lazy from jsonschema.exceptions import SchemaError
 
 from cronstable.plugin.descriptors import (
     API_VERSION,
+    SUPPORTED_API_MAJORS,
     IMPORT_PREFIX,
     CalendarSource,
     Capability,
@@ -135,7 +136,7 @@ def _check_api(api: object) -> None:
     if not (isinstance(api, tuple) and len(api) == 2 and all(isinstance(part, int) for part in api)):
         raise PluginError(f"api is {api!r}; it must be (major, minor), as API_VERSION of cronstable.api is")
     major, minor = api
-    if major != API_VERSION[0]:
+    if major not in SUPPORTED_API_MAJORS:
         raise PluginError(
             f"it was written for plugin API {major}.{minor}, this host supports {API_VERSION[0]}.{API_VERSION[1]}; "
             f"install a release of the plugin for API {API_VERSION[0]}"

@@ -53,7 +53,10 @@ def check_fully(descriptor):
     [
         backend(),
         backend(schema=None),
-        backend(api=(2, 7)),
+        backend(api=(2, 0)),
+        backend(api=(2, 10)),
+        backend(api=(3, 0)),
+        backend(api=(3, 7)),
         backend(parse=dict),
         backend(factory="acme:Class.method"),
         StateStoreBackend(name="redis", factory="acme:make", schema=SCHEMA),
@@ -78,8 +81,8 @@ def test_a_sound_descriptor_passes(descriptor: Descriptor) -> None:
 @pytest.mark.parametrize(
     ("descriptor", "said"),
     [
-        (backend(api=(1, 9)), "it was written for plugin API 1.9, this host supports 2.10; install a release"),
-        (backend(api=(3, 0)), "it was written for plugin API 3.0"),
+        (backend(api=(1, 9)), "it was written for plugin API 1.9, this host supports 3.0; install a release"),
+        (backend(api=(4, 0)), "it was written for plugin API 4.0"),
         (backend(api=2), "api is 2; it must be (major, minor)"),
         (backend(api=("2", "0")), "it must be (major, minor)"),
         (backend(name="two words"), "the name 'two words' is not a letter followed by"),
