@@ -37,7 +37,7 @@
 52:
   node_down_without_state: 1
 56:
-  repeat_after_fault: 1
+  repeat_after_fault: 3
   retry_died_with_its_node: 1
 59:
   counts_as_interrupted: 1
