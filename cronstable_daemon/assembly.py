@@ -132,7 +132,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.report_sender.load,
             parts.alert_grouper.load,
             parts.alert_sender.keeper.edits.load,
-            parts.untold_finder.load,
+            parts.unreported_finder.load,
             parts.reboot_jobs.wake,
         ],
         restore_steps=[
@@ -162,7 +162,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.run_list_watch.wake,
             parts.lost_group_finder.note_new_leader,
             parts.alert_sender.keeper.edits.wake,
-            parts.untold_finder.wake,
+            parts.unreported_finder.wake,
             *added.on_leadership_change,
         ],
         on_stop=[
@@ -223,7 +223,7 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.alert_sender.keeper.run,
         parts.alert_sender.keeper.edits.run,
         parts.lost_group_finder.run,
-        parts.untold_finder.run,
+        parts.unreported_finder.run,
         parts.held_copier.run,
         parts.cluster_events.watch_leader,
         parts.counter_store.end_restore,

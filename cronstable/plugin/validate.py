@@ -13,8 +13,8 @@ lazy from jsonschema.exceptions import SchemaError
 
 from cronstable.plugin.descriptors import (
     API_VERSION,
-    SUPPORTED_API_MAJORS,
     IMPORT_PREFIX,
+    SUPPORTED_API_MAJORS,
     CalendarSource,
     Capability,
     CliCommand,

@@ -172,8 +172,8 @@ def test_jobs_see_the_same_and_the_same_people_get_mail(shell):
     *advisories, verdict = shell.run("cronstable --validate-config -c /etc/cronstable.d").splitlines()
     assert verdict == "/etc/cronstable.d: valid, 10 jobs"
     assert sum("cron runs line" in line for line in advisories) == 4
-    untold = re.findall(r"told of a failure of (.*?);", "\n".join(advisories))
-    assert sorted(untold) == sorted(["hello", f"{socket.gethostname()}.alice.see-alice-silent"])
+    unreported = re.findall(r"told of a failure of (.*?);", "\n".join(advisories))
+    assert sorted(unreported) == sorted(["hello", f"{socket.gethostname()}.alice.see-alice-silent"])
     assert len(advisories) == 6
     follow(shell, "Switch")
     shell.run(f"wait_for '[ $(ls /run/seen | wc -l) -ge {len(JOBS)} -a $(ls /run/mail | wc -l) -ge {len(MAILS)} ]'")

@@ -24,7 +24,7 @@ def format_plan(name, plan):
 def _to_plain(value):
     if not is_dataclass(value):
         return value
-    return {f.name: _to_plain(held) for f in fields(value) if (held := getattr(value, f.name)) != f.default}
+    return {f.name: _to_plain(member) for f in fields(value) if (member := getattr(value, f.name)) != f.default}
 
 
 def parse_plans(text):

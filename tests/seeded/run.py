@@ -27,8 +27,8 @@ QUIET, LONGEST = 8, 400
 """A plan whose series end also runs until nothing has happened for ``QUIET`` seconds, but not beyond ``LONGEST``."""
 PATIENCE = (60, 300, 600)
 """The further waits while a message is owed. An undelivered one is sent again after minutes."""
-ALERTS = frozenset({"alert-untold", "missed-unalerted"})
-MAY_STILL_COME = ALERTS | {"failure-untold", "interruption-untold", "retry-untold", "still-waiting"}
+ALERTS = frozenset({"alert-unreported", "missed-unalerted"})
+MAY_STILL_COME = ALERTS | {"failure-unreported", "interruption-unreported", "retry-unreported", "still-waiting"}
 
 
 class _OrderedSet(dict):

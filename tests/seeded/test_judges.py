@@ -56,7 +56,7 @@ def find(judge, **changes):
 
 def test_each_miss_needs_a_message():
     messages = [each for each in run_correctly(RESTART).messages if each.job != "once"]
-    assert find("orderly", messages=messages) == {"loss-untold"}
+    assert find("orderly", messages=messages) == {"loss-unreported"}
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_each_miss_needs_a_message():
         ("orderly", "restart-not-caught-up", "plain", 20, []),
         ("orderly", "restart-not-caught-up", "long", 43, []),
         ("orderly", "not-rerun", "first", 10, [{"code": None}]),
-        ("orderly", "failure-untold", "plain", 10, [{"code": 1}]),
+        ("orderly", "failure-unreported", "plain", 10, [{"code": 1}]),
         ("orderly", "started-twice", "plain", 10, [{}, {}]),
         ("orderly", "repeated", "plain", 10, [{}, {"attempt": 1}]),
         ("orderly", "overlap", "long", 43, [{"start": DUE + 4}]),
@@ -84,7 +84,7 @@ def test_each_miss_needs_a_message():
         ("outages", "hold-unchecked", "held", 0, [{"start": DUE + 25}]),
         ("promises", "freeze-not-caught-up", "plain", 30, []),
         ("promises", "started-too-late", "plain", 0, [{}, {"at": DUE + 10, "start": DUE + 35, "catch_up": True}]),
-        ("gossip", "loss-untold", "single", 10, []),
+        ("gossip", "loss-unreported", "single", 10, []),
         ("gossip", "lost-in-rollout", "often", 15, []),
         ("gossip", "started-twice", "often", 15, [{}, {}]),
         ("repairs", "succeeded-twice", "pay", 0, [{}, {}]),

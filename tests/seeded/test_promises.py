@@ -203,9 +203,9 @@ def test_a_missed_run_is_a_warning_a_metric_and_an_alert():
     ("events", "expected"),
     [
         (("onFailure", "onPermanentFailure", "alert:failing"), set()),
-        (("alert:failing",), {"failure-untold"}),
-        (("onFailure", "onPermanentFailure"), {"alert-untold"}),
-        (("onFailure", "alert:failing"), {"retry-untold"}),
+        (("alert:failing",), {"failure-unreported"}),
+        (("onFailure", "onPermanentFailure"), {"alert-unreported"}),
+        (("onFailure", "alert:failing"), {"retry-unreported"}),
         (("onFailure", "onFailure", "onPermanentFailure", "alert:failing"), {"told-twice"}),
     ],
 )
@@ -219,7 +219,7 @@ def test_an_interrupted_run_is_told():
     case = Case()
     case.rerun(50, code=None)
     case.kill(50.1)
-    assert case.find(judge_reports) == {"interruption-untold"}
+    assert case.find(judge_reports) == {"interruption-unreported"}
 
 
 @pytest.mark.parametrize(("dies", "excuse"), [(53, ""), (50.2, ": result_was_never_stored")])
@@ -233,7 +233,7 @@ def test_a_finished_run_does_not_look_interrupted(dies, excuse):
 
 
 @pytest.mark.parametrize(
-    ("ending", "expected"), [("retry", set()), ("report", {"retry-dropped"}), ("silence", {"retry-untold"})]
+    ("ending", "expected"), [("retry", set()), ("report", {"retry-dropped"}), ("silence", {"retry-unreported"})]
 )
 def test_a_failure_with_retries_left_is_retried(ending, expected):
     case = Case(replace(RARE, retries=2))

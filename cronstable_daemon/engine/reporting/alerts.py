@@ -58,7 +58,7 @@ from cronstable_daemon.engine.reporting.rules.alerts import (
     add_failure,
     add_missed,
     add_recovery,
-    is_untold,
+    is_unreported,
     note_failed_time,
     recount,
     tell,
@@ -409,14 +409,14 @@ class AlertSender(RunObserver):
         self._submit(job, change, record)
         self._missed[name] = rows
 
-    def tell_untold(self, job: Job, problem: RunRecord | None, *, unmuted_at: float) -> None:
-        """Send the job's alert if it is untold. Without an incident, the row of an open ``problem`` opens one."""
+    def send_if_unreported(self, job: Job, problem: RunRecord | None, *, unmuted_at: float) -> None:
+        """Send the job's alert if it is not reported yet. Without an incident, an open ``problem`` opens one."""
         if (policy := self._find_policy(job)) is None:
             return
 
         async def change(incident: Incident | None) -> Incident | None:
             if incident is not None and incident.is_open:
-                return tell(incident, policy, self._now()) if is_untold(incident, unmuted_at) else incident
+                return tell(incident, policy, self._now()) if is_unreported(incident, unmuted_at) else incident
             if problem is None:
                 return incident
             return tell(self._open_from_rows(job, problem, policy), policy, self._now())

@@ -1,6 +1,6 @@
 """Passes the hooks that a mute has held back during an outage of the store on to the node's next daemon.
 
-That takes an orderly stop. The reserve has the rows of the failures, from which ``untold.py`` builds the reports.
+That takes an orderly stop. The reserve has the rows of the failures, from which ``unreported.py`` builds the reports.
 """
 
 from typing import Final

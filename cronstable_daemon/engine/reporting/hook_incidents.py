@@ -84,20 +84,20 @@ class HookIncidents:
         tell: Callable[[str], None],
     ) -> None:
         """Store the ``found`` breaches, and call ``tell`` with each check that no node has told yet."""
-        untold: list[str] = []
+        unreported: list[str] = []
 
         async def change(stored: Incident | None) -> Incident | None:
             incident = stored or self._make_incident(job)
             told = {check: since for check, since in incident.breaches.items() if check not in ended}
             told = {**told_elsewhere, **told}
-            untold[:] = [check for check in found if check not in told]
+            unreported[:] = [check for check in found if check not in told]
             incident = replace(incident, breaches={**found, **told})
-            if untold and self._opens_page(job, "onLate"):
+            if unreported and self._opens_page(job, "onLate"):
                 incident = self._add_page(incident, job, "onLate")
             return keep_if_needed(incident)
 
         async def tell_all(before: Incident | None, after: Incident | None) -> None:
-            for check in untold:
+            for check in unreported:
                 tell(check)
             if ended:
                 self.close_if_settled(job)

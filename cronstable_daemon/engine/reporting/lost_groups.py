@@ -75,7 +75,7 @@ class LostGroupFinder:
         left = []
         for name in self._suspects.get(peer.name, self._gate.jobs):
             job = self._gate.jobs.get(name)
-            if job is None or (row := self._find_untold(job, peer)) is None:
+            if job is None or (row := self._find_unreported(job, peer)) is None:
                 continue
             if not self._is_owned(job):
                 left.append(name)
@@ -85,7 +85,7 @@ class LostGroupFinder:
                 self._alerts.on_report(Report("onPermanentFailure", job, row))
         return left
 
-    def _find_untold(self, job: Job, peer: Member) -> RunRecord | None:
+    def _find_unreported(self, job: Job, peer: Member) -> RunRecord | None:
         """Return the job's open failure, if it has happened on the peer within its last interval."""
         if (policy := get_alert_policy(job.options)) is None or peer.last_contact is None:
             return None

@@ -1,4 +1,7 @@
-"""Leaves the lead to a whole node while this node cannot run a job. The README of ``cluster_view`` has the reasons."""
+"""Leaves the lead to a node that can run all jobs, while this node cannot.
+
+The README of ``cluster_view`` has the reasons.
+"""
 
 import logging
 import math
@@ -19,7 +22,7 @@ from cronstable_daemon.features.control.drain_commands import DrainCommands
 TOPIC: Final = "unrunnable-jobs"
 CHECK_INTERVAL: Final[Seconds] = 0.5
 HEAD_START: Final[Seconds] = 5.0
-"""How long a free lease is left to the whole nodes. A drain waits longer for its successor."""
+"""How long a free lease is left to the nodes that can run all jobs. A drain waits longer for its successor."""
 SHORT_HEAD_START: Final[Seconds] = 1.0
 """The same without a claim log, where the occurrences of that time are skipped."""
 FIRST_PAUSE: Final[Seconds] = 60.0
@@ -45,7 +48,7 @@ class GivingWay:
         self._has_prefer_leader_jobs = False
         self._is_led = False  # by another node, at the last check
         self._is_led_changed_at: float | None = None
-        self._tried: set[str] = set()  # the tokens of the whole candidates at the last handover
+        self._tried: set[str] = set()  # the tokens of the possible successors at the last handover
         self._pause = FIRST_PAUSE
         self._retry_at = -math.inf
 
@@ -72,7 +75,7 @@ class GivingWay:
             return f"this node cannot run {self._jobs}, and its backend can still elect it; repair or stop this node"
         if self._cluster.claims is None and self._statuses.find_transport() is None:
             return f"this node cannot run {self._jobs}, and hears of no other node; if it leads, run `cronstable drain`"
-        return f"this node cannot run {self._jobs}, so it gives way, and leads only if no whole node can"
+        return f"this node cannot run {self._jobs}, so it gives way, and leads only if no other node takes the lead"
 
     async def run(self) -> None:
         """Check the election until cancelled."""
@@ -118,11 +121,11 @@ class GivingWay:
             return
         if not await self._drains.give_way(self._is_successor):
             return
-        self._log.warning("cluster: this node gives way to a whole node, because it cannot run %s", self._jobs)
+        self._log.warning("cluster: this node cannot run %s, so it gives way to one that can run all jobs", self._jobs)
         self._tried = tokens
         self._pause = FIRST_PAUSE if has_new_node else min(4 * self._pause, LONGEST_PAUSE)
         self._retry_at = self._clock.now().boot + self._pause
 
     def _is_successor(self, other: NodeStatus) -> bool:
-        """Return True if the other node is a whole candidate, and this node is still not."""
+        """Return True if the other node is a candidate that can run all jobs, and this node still cannot."""
         return bool(self._jobs) and other.is_candidate and TOPIC not in other.symptoms

@@ -135,9 +135,9 @@ class CrontabWatch:
         for crontab, own in groups.items():
             notice = self._notices.by_crontab.get(crontab, Notice())
             notice = notice.keep_current({each.key for each in own}, now.wall)
-            if untold := notice.select_news({each.key for each in own if self._has_lasted(each)}):
-                news += [each for each in own if each.key in untold]
-                notice = notice.add_message(untold, now.wall)
+            if new_keys := notice.select_news({each.key for each in own if self._has_lasted(each)}):
+                news += [each for each in own if each.key in new_keys]
+                notice = notice.add_message(new_keys, now.wall)
             if notice != Notice():
                 after[crontab] = notice
         self._notices = Notices(after)

@@ -70,7 +70,7 @@ from cronstable_daemon.engine.reporting.metrics import MetricsCollector
 from cronstable_daemon.engine.reporting.outbox import Outbox
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
-from cronstable_daemon.engine.reporting.untold import UntoldFinder
+from cronstable_daemon.engine.reporting.unreported import UnreportedFinder
 from cronstable_daemon.engine.retry.ends import RetryEnds
 from cronstable_daemon.engine.retry.lookup import RetryLookup
 from cronstable_daemon.engine.retry.manager import RetryManager
@@ -182,7 +182,7 @@ class Components:
     alert_sender: AlertSender
     lost_group_finder: LostGroupFinder
     result_reporter: ResultReporter
-    untold_finder: UntoldFinder
+    unreported_finder: UnreportedFinder
     held_copier: HeldCopier
 
     # retries.build_saved

@@ -23,7 +23,7 @@ from cronstable_daemon.engine.reporting.incidents import IncidentStore
 from cronstable_daemon.engine.reporting.lost_groups import LostGroupFinder
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
-from cronstable_daemon.engine.reporting.untold import UntoldFinder
+from cronstable_daemon.engine.reporting.unreported import UnreportedFinder
 from cronstable_daemon.engine.runs.command import RunTools
 from cronstable_daemon.engine.runs.executor import RunExecutor
 from cronstable_daemon.engine.runs.launcher import Launcher
@@ -137,7 +137,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         observers=parts.observers,
         host=parts.daemon_host,
     )
-    parts.untold_finder = UntoldFinder(
+    parts.unreported_finder = UnreportedFinder(
         loaded=parts.loaded_config,
         gate=parts.gate,
         state=parts.state_client,

@@ -255,10 +255,10 @@ def test_diff_shows_what_a_reload_would_change(daemon, cronstable, tmp_path, mon
     monkeypatch.delenv("CRONSTABLE_TOKEN_FILE")
     monkeypatch.setenv("CRONSTABLE_TOKEN", "look")
     code, out, _ = cronstable("diff", str(other))
-    untold = "not compared: hidden values of 2 jobs under environment, onFailure"
-    assert (code, out.splitlines()) == (3, [*common, "~ bad job/1", mailed, untold])
+    not_compared = "not compared: hidden values of 2 jobs under environment, onFailure"
+    assert (code, out.splitlines()) == (3, [*common, "~ bad job/1", mailed, not_compared])
     code, out, _ = cronstable("diff", str(daemon.config))
-    assert (code, out.splitlines()) == (0, [NO_CHANGE, untold])
+    assert (code, out.splitlines()) == (0, [NO_CHANGE, not_compared])
     other.write_text("jobs: 3\n", encoding="utf-8")
     assert cronstable("diff", str(other))[0] == 1
 

@@ -51,7 +51,7 @@ class Site(Fleet):
         (self.directory / name).mkdir(exist_ok=True)
         (self.directory / name / "secret").write_text("a-long-password")
 
-    async def start_whole(self, name="whole", **keys):
+    async def start_working(self, name="working", **keys):
         self.give_secret(name)
         return await self.start(name, **keys)
 
@@ -61,39 +61,39 @@ class Site(Fleet):
 
 @pytest.mark.parametrize("election", ["claims", "lease"])
 @virtual
-async def test_a_lone_node_leads_and_hands_over_once_to_a_whole_one(election):
+async def test_a_lone_node_leads_and_hands_over_once_to_a_working_one(election):
     async with Site(NIGHTLY, TICK, election=election, state="shared", at=DUE - 45).running() as site:
         broken = await site.start("broken", wait=20)
         assert broken.leads
-        whole = await site.start_whole()
+        working = await site.start_working()
         await site.wait_until(30.5)
-        assert (broken.terms, whole.terms, whole.leads) == (1, 1, True)
-        assert site.list_starts("nightly") == [("whole", 0)]
-        members = json.loads(await fetch(whole, "/members"))["members"]
-        assert {each["node"]: each.get("gives_way") for each in members} == {"broken": True, "whole": None}
+        assert (broken.terms, working.terms, working.leads) == (1, 1, True)
+        assert site.list_starts("nightly") == [("working", 0)]
+        members = json.loads(await fetch(working, "/members"))["members"]
+        assert {each["node"]: each.get("gives_way") for each in members} == {"broken": True, "working": None}
         if election == "claims":
             assert sorted(at for _, at in site.list_starts("tick") if at >= -30) == list(range(-30, 31))
 
 
 @virtual
-async def test_a_restart_of_the_whole_leader_costs_no_run_of_a_rare_job():
+async def test_a_restart_of_the_working_leader_costs_no_run_of_a_rare_job():
     async with Site(NIGHTLY, at=DUE - 20).running() as site:
-        broken, whole = await site.start("broken"), await site.start_whole()
+        broken, working = await site.start("broken"), await site.start_working()
         await site.wait_until(-1)
-        await whole.stop()
+        await working.stop()
         await anyio.sleep(3)
-        await site.start_whole(wait=20)
-        assert (site.list_starts("nightly"), broken.terms) == ([("whole", 0)], 0)
+        await site.start_working(wait=20)
+        assert (site.list_starts("nightly"), broken.terms) == ([("working", 0)], 0)
 
 
 @virtual
-async def test_the_whole_follower_wins_when_the_leader_dies():
+async def test_the_working_follower_wins_when_the_leader_dies():
     async with Site(DUMP).running() as site:
-        first = await site.start_whole("first")
-        broken, whole = await site.start("broken"), await site.start_whole(wait=10)
+        first = await site.start_working("first")
+        broken, working = await site.start("broken"), await site.start_working(wait=10)
         first.kill()
         await anyio.sleep(30)
-        assert (broken.terms, whole.leads) == (0, True)
+        assert (broken.terms, working.leads) == (0, True)
 
 
 @virtual
@@ -113,38 +113,38 @@ async def test_two_broken_nodes_keep_their_leader_until_one_gets_the_secret():
 
 @pytest.mark.parametrize("fault", ["drained", "frozen", "cut off", "stopping"])
 @virtual
-async def test_a_broken_node_leads_while_the_whole_one_cannot(fault):
+async def test_a_broken_node_leads_while_the_working_one_cannot(fault):
     async with Site(DUMP, lasts=80 if fault == "stopping" else 0).running() as site:
-        whole, broken = await site.start_whole(), await site.start("broken", wait=10)
+        working, broken = await site.start_working(), await site.start("broken", wait=10)
         if fault == "drained":
-            assert await whole.do(Drain()) == Done(message="broken leads")
+            assert await working.do(Drain()) == Done(message="broken leads")
         elif fault == "frozen":
-            whole.pause()
+            working.pause()
         elif fault == "stopping":
-            whole.request_stop()
-        whole.cut_off = fault == "cut off"
+            working.request_stop()
+        working.cut_off = fault == "cut off"
         await anyio.sleep(70)
         assert (broken.leads, broken.terms) == (True, 1)
         if fault == "stopping":
-            await whole.stop()
-            whole = await site.start_whole()
-        whole.heal()
-        await whole.do(Undrain())
+            await working.stop()
+            working = await site.start_working()
+        working.heal()
+        await working.do(Undrain())
         await anyio.sleep(30)
-        assert (whole.leads, broken.terms) == (True, 1)
+        assert (working.leads, broken.terms) == (True, 1)
 
 
 @virtual
-async def test_a_whole_node_that_returns_gets_the_lead_without_the_pause_between_tries():
+async def test_a_working_node_that_returns_gets_the_lead_without_the_pause_between_tries():
     async with Site(DUMP).running() as site:
         broken = await site.start("broken", wait=10)
-        whole = await site.start_whole()
-        await until(lambda: whole.leads, within=15, every=0.5)
-        assert await whole.do(Drain()) == Done(message="broken leads")
+        working = await site.start_working()
+        await until(lambda: working.leads, within=15, every=0.5)
+        assert await working.do(Drain()) == Done(message="broken leads")
         await anyio.sleep(5)
-        await whole.do(Undrain())
+        await working.do(Undrain())
         await anyio.sleep(15)
-        assert (whole.leads, whole.terms, broken.terms) == (True, 2, 2)
+        assert (working.leads, working.terms, broken.terms) == (True, 2, 2)
 
 
 @virtual
@@ -159,7 +159,7 @@ async def test_a_node_that_answers_but_never_takes_over_is_tried_ever_more_rarel
     async with Site(NIGHTLY).running() as site:
         broken = await site.start("broken", wait=10)
         site.node_class = Unwilling
-        await site.start_whole(wait=280)
+        await site.start_working(wait=280)
         assert (broken.leads, broken.terms) == (True, 3)
 
 
@@ -168,19 +168,19 @@ async def test_giving_way_waits_for_a_run_that_needs_the_lease():
     guarded = {"name": "guarded", "command": "true", "schedule": "0 8 * * *", "onLeaseLost": "kill"}
     async with Site(DUMP, guarded, lasts=50, at=DUE - 20).running() as site:
         await site.start("broken", wait=22)
-        whole = await site.start_whole()
+        working = await site.start_working()
         await site.wait_until(80)
-        assert (whole.leads, site.starts[0].job, site.starts[0].signals) == (True, "guarded", [])
+        assert (working.leads, site.starts[0].job, site.starts[0].signals) == (True, "guarded", [])
 
 
 @virtual
 async def test_status_shows_the_state_and_undrain_leaves_it():
     async with Site(DUMP).running() as site:
-        whole, broken = await site.start_whole(), await site.start("broken", wait=10)
+        working, broken = await site.start_working(), await site.start("broken", wait=10)
         assert await broken.do(Undrain()) == Done()
         assert "this node cannot run dump, so it gives way" in str(await type_in(broken, "status"))
         assert ((await type_in(broken, "health --strict")).code, broken.snapshot().drained) == (0, False)
-        await whole.stop()
+        await working.stop()
         await anyio.sleep(3)
         assert not broken.leads
 
@@ -209,13 +209,13 @@ async def test_a_node_that_never_leads_runs_its_own_jobs_and_tells_that_nobody_l
     own = {"name": "own", "command": "true", "schedule": "* * * * *", "clusterPolicy": "EveryNode"}
     preferred = {**DUMP, "name": "preferred", "clusterPolicy": "PreferLeader", "environment": []}
     async with Site(DUMP, own, preferred, **sections).running() as site:
-        mail, whole = await site.start("mail"), await site.start_whole(wait=20)
-        assert (mail.snapshot().reload.ok, whole.leads) == (True, True)
+        mail, working = await site.start("mail"), await site.start_working(wait=20)
+        assert (mail.snapshot().reload.ok, working.leads) == (True, True)
         assert "never leads" in str(await type_in(mail, "status"))
         assert (await type_in(mail, "health --strict")).code == 0
         assert isinstance(await mail.do(StartRun("preferred")), Refused)
-        assert "last candidate" in str(await whole.do(Drain()))
-        await whole.stop()
+        assert "last candidate" in str(await working.do(Drain()))
+        await working.stop()
         assert isinstance(await mail.do(Drain()), Done)
         await mail.do(Undrain())
         await mail.stop()

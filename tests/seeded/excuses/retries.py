@@ -17,7 +17,7 @@ from tests.seeded.excuses.spells import (
 
 
 def newer_run_awaited_its_claim(track, run, report):
-    """A newer occurrence was due, and replaced a retry that had not started. The log held up the claims of both."""
+    """A newer occurrence was due, and replaced a retry that had not started. The log delayed the claims of both."""
     newer = next((each for each in track.runs if each.claimed and run.at < (each.at or 0) <= report.at), None)
     spells = list_spells(track.evidence, report.life, NO_LOG)
     return newer is not None and is_covered(min(run.end + run.job.delay, report.at), newer.start, spells)
@@ -82,14 +82,14 @@ def retry_died_with_its_node(track, run):
     The retry was not due yet, or its daemon was frozen, or the retry waited for a lease, a claim or a silent store.
     """
     timeout = run.end + run.job.delay + REQUEST_TIMEOUT
-    held_up = list_spells(track.evidence, run.life, NO_LOG if track.elected else {"freeze"})
+    delays = list_spells(track.evidence, run.life, NO_LOG if track.elected else {"freeze"})
     faults = track.evidence.find_episodes(STATE_FAULTS, run.life.start, run.life.end, run.life.node)
-    held_up += [(each.start, min(each.end, timeout)) for each in faults if each.kind != "state-outage" or each.note]
+    delays += [(each.start, min(each.end, timeout)) for each in faults if each.kind != "state-outage" or each.note]
     return (
         (run.life.killed or (run.claimed and track.evidence.has_forgotten(run.end)))
         and run.attempt < run.job.retries
         and died_with_the_only_copy(track.evidence, run)
-        and is_covered(run.end + run.job.delay, run.life.end, held_up)
+        and is_covered(run.end + run.job.delay, run.life.end, delays)
     )
 
 

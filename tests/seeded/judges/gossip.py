@@ -29,7 +29,7 @@ def _judge_single(evidence, job, runs, lost_at):
     # The report of a failed attempt does not say what became of its retry.
     told = [e for e in evidence.messages if e.job == job.name and e.event not in ("onFailure", "alert:recovered")]
     if not told and not any(run.code == 0 for run in runs):
-        yield "loss-untold", f"{job.name} has neither succeeded nor been reported"
+        yield "loss-unreported", f"{job.name} has neither succeeded nor been reported"
     for row in (each.record for each in told):
         if row.outcome is Outcome.SKIPPED and runs and not _is_unseen(runs[0], lost_at):
             yield "false-miss", f"{runs[0]} is told as missed"
@@ -47,7 +47,7 @@ def _judge_frequent(evidence, job, runs, lost_at):
     for at in sorted(job.times):
         run, rows = started.get(at), [row for row in misses if row.at <= at <= row.until]
         if not run and len(rows) != 1:
-            yield "loss-untold", f"{job.name}@{show_time(at)} has not started, and has {len(rows)} missed rows"
+            yield "loss-unreported", f"{job.name}@{show_time(at)} has not started, and has {len(rows)} missed rows"
         if run and rows and not _is_unseen(run, lost_at):
             yield "false-miss", f"{run}, but also {rows[0]}"
 

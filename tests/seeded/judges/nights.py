@@ -56,16 +56,16 @@ def _list_machines(plan, job):
 
 
 def _judge_second_night(evidence):
-    """Once all is calm again, the next occurrence of every job runs exactly once, unless its keys hold it back."""
+    """Once all is calm again, the next occurrence of every job runs exactly once, unless its keys stop it."""
     for job in evidence.plan.jobs:
         for machine in _list_machines(evidence.plan, job):
             count = _count_successes(evidence, job.name, SECOND, machine)
-            if count != 1 and not (count == 0 and _is_held_back(evidence, job)):
+            if count != 1 and not (count == 0 and _is_held(evidence, job)):
                 rows = describe_rows(evidence, job.name, SECOND)
                 yield "second-night", f"{count} successes on {machine or 'any node'} of {rows}"
 
 
-def _is_held_back(evidence, job):
+def _is_held(evidence, job):
     """Return True if the job has ``onlyIfLastSucceeded``, and the history has no success for a run of it."""
     rows = [row.record for row in evidence.rows if row.job == job.name and row.record.key.run_id]
     succeeded = {row.key.run_id for row in rows if row.outcome is Outcome.SUCCESS}

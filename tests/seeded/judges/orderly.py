@@ -35,7 +35,7 @@ def judge_work(evidence):
         elif end == "interrupted" and job.rerun:
             yield "not-rerun", story.describe(name, at)
         elif not story.is_told(name, at):
-            yield f"{end or 'loss'}-untold", story.describe(name, at)
+            yield f"{end or 'loss'}-unreported", story.describe(name, at)
 
 
 def _is_in_window(story, job, at):

@@ -272,7 +272,7 @@ def hold_back(before: Incident | None, after: Incident) -> Incident:
     )
 
 
-def is_untold(incident: Incident, unmuted_at: float) -> bool:
+def is_unreported(incident: Incident, unmuted_at: float) -> bool:
     """Return True if an open alert has sent nothing at all, or nothing since the end of its job's last mute."""
     if incident.kind is None or not incident.is_open:
         return False

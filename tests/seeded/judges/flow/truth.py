@@ -16,8 +16,8 @@ TROUBLE = frozenset({*SILENCE, *STATE_FAULTS, *AMNESIA, "kill", "clock"})
 def list_configs(evidence, life, at):
     """Return the job sets by which a daemon may have admitted a run that started at a time."""
     since = at - 0.1
-    while held_up := [e.start for e in evidence.find_episodes(TROUBLE, since - 1, at, life.node) if e.start < since]:
-        since = min(held_up)
+    while earlier := [e.start for e in evidence.find_episodes(TROUBLE, since - 1, at, life.node) if e.start < since]:
+        since = min(earlier)
     return life.get_configs(since, at)
 
 
@@ -95,7 +95,7 @@ def _find_lock_wait(evidence, at):
 
 
 def was_locked_out(evidence, job, life, start, end):
-    """Return True if a daemon deferred a job's retry between two times, while a killed one may have held its lock."""
+    """Return True if a daemon deferred a job's retry between two times, while a killed one may have taken its lock."""
     lines = (at for at, _, text in life.lines if text.startswith(f"job {job}: retry") and "is deferred" in text)
     # A successor counts the lock's time from when it first sees it.
     kills = [other.end for other in evidence.lives if other.killed and evidence.has_shared_state]

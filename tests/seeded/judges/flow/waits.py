@@ -1,4 +1,4 @@
-"""An attempt waits only while something holds it back, and its wait survives a failover."""
+"""An attempt waits only while it has something to wait for, and its wait survives a failover."""
 
 import math
 
@@ -8,7 +8,7 @@ from tests.seeded.judges.flow.truth import SILENCE, TROUBLE, find_end
 from tests.seeded.plan import TTL, WINDOW, get_parents, get_pool
 
 PROMPT = 1.0
-"""The seconds within which a healthy daemon starts an attempt that nothing holds back."""
+"""The seconds within which a healthy daemon starts an attempt that has nothing to wait for."""
 AFTER_HANDOVER = TTL + 3
 """The seconds that a new leader may wait for word from the former one."""
 AFTER_TROUBLE = excuses.REOPEN_TIME + 4
@@ -65,7 +65,7 @@ def _is_behind_backlog(track, at, now):
 
 
 def _is_free(evidence, track, at, attempt, now):
-    """Return True if nothing held an attempt back for ``PROMPT`` seconds from ``now``."""
+    """Return True if nothing made an attempt wait for ``PROMPT`` seconds from ``now``."""
     end, name = now + PROMPT, track.job.name
     able = (life for life in track.lives if life.start < now - AFTER_HANDOVER and end < min(life.end, life.stopping))
     life = next((life for life in able if not track.claimed or life.led(now - AFTER_HANDOVER, end)), None)

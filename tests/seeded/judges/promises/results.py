@@ -21,7 +21,7 @@ def judge_reports(evidence):
         final = [run for run in runs if run.code and run.attempt == run.job.retries and run.job.alert]
         alerted = any(each.is_alert and each.job == track.job.name for each in evidence.messages)
         for run in () if alerted or _continues_an_alert(evidence, track.job.name) else final[-1:]:
-            yield "alert-untold", f"{run} failed, and no alert came"
+            yield "alert-unreported", f"{run} failed, and no alert came"
     for (run_id, event), messages in evidence.told.items():
         for first, second in pairwise(messages):
             if run_id and not first.is_alert:
@@ -40,7 +40,7 @@ def _continues_an_alert(evidence, name):
 def _judge_result(evidence, track, run):
     told = evidence.told.get((run.id, "onFailure"))
     if run.code and not told:
-        yield "failure-untold", f"{run}", excuses.for_lost_report(evidence, run)
+        yield "failure-unreported", f"{run}", excuses.for_lost_report(evidence, run)
     # A cancellation can end a run in the very instant in which its daemon is killed.
     has_ended = run.end < run.life.end or any(
         row.record.outcome is Outcome.CANCELLED for row in track.rows_by_run[run.id]
@@ -48,7 +48,7 @@ def _judge_result(evidence, track, run):
     cancels = evidence.find_episodes({"cancel"}, run.end - 3, run.end) if has_ended else ()
     is_cancelled = any(each.job == run.job.name for each in cancels)
     if run.code is None and run.life.killed and not (told or is_cancelled):
-        yield "interruption-untold", f"{run}", excuses.for_lost_interruption(evidence, run)
+        yield "interruption-unreported", f"{run}", excuses.for_lost_interruption(evidence, run)
     if run.code is not None and {row.record.outcome for row in track.rows_by_run[run.id]} == {Outcome.UNKNOWN}:
         yield "looks-interrupted", f"{run} exited with {run.code}", excuses.for_lost_result(evidence, run)
     if run.code == 0 and told:
@@ -85,7 +85,7 @@ def _judge_last_attempt(evidence, track, run):
     # A failure without retries that was not told at all is a finding of promise 4.
     if not told and (has_retries_left or (run.id, "onFailure") in evidence.told):
         text = f"{run} failed, and neither a retry nor onPermanentFailure followed"
-        yield "retry-untold", text, excuses.for_open_sequence(track, run)
+        yield "retry-unreported", text, excuses.for_open_sequence(track, run)
     # A job has one sequence at a time, which ends when the next occurrence starts.
     if told and has_retries_left and not any(each.start <= told.at + SPAWN_TIME for each in track.list_newer(run)):
         text = f"{run} failed with retries left, and was given up at {show_time(told.at)}"

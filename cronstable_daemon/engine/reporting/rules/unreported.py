@@ -1,4 +1,4 @@
-"""Finds the rows that a late message is about. ``untold.py`` decides when such a message is due."""
+"""Finds the rows that a late message is about. ``unreported.py`` decides when such a message is due."""
 
 from collections.abc import Sequence
 

@@ -1,8 +1,8 @@
-"""Tells of the failures that nobody has heard of, when a mute ends or a job's ``alert`` is turned on.
+"""Reports the failures that nobody has heard of, when a mute ends or a job's ``alert`` is turned on.
 
-An untold incident is stored, so a later check finds it after any restart. A job without an incident is judged by its
-rows. Without a shared store, a missing incident proves nothing, because another node may have it. The rows then count
-only if this daemon has seen the mute end or the edit, or if the failure is in its own store.
+An unreported incident is stored, so a later check finds it after any restart. A job without an incident is judged by
+its rows. Without a shared store, a missing incident proves nothing, because another node may have it. The rows then
+count only if this daemon has seen the mute end or the edit, or if the failure is in its own store.
 """
 
 import math
@@ -32,8 +32,8 @@ from cronstable_daemon.engine.reporting.incident_queue import find_only_node
 from cronstable_daemon.engine.reporting.incidents import IncidentStore, is_for_hooks
 from cronstable_daemon.engine.reporting.job_runs import select_runs
 from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
-from cronstable_daemon.engine.reporting.rules.alerts import is_untold
-from cronstable_daemon.engine.reporting.rules.untold import is_news, list_problems, make_hook_row
+from cronstable_daemon.engine.reporting.rules.alerts import is_unreported
+from cronstable_daemon.engine.reporting.rules.unreported import is_news, list_problems, make_hook_row
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 
@@ -57,7 +57,7 @@ class _Request(Struct, frozen=True):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class UntoldFinder:
+class UnreportedFinder:
     """Checks the jobs after a load, after a change of the leader, and at the end of a mute."""
 
     _loaded: LoadedConfig
@@ -139,7 +139,7 @@ class UntoldFinder:
         self._has_news = False
         if has_news:
             await self._alerts.keeper.read_new()
-        if not (has_news or self._list_untold()):
+        if not (has_news or self._list_unreported()):
             return
         if (runs := self._host.snapshot().cluster_runs) is not None:
             await runs.refresh()
@@ -147,20 +147,20 @@ class UntoldFinder:
         snapshot = self._host.snapshot()
         judge = make_judge(snapshot)
         open_alerts = self._list_open_alerts()
-        for name in dict.fromkeys([*self._list_untold(), *self._requests]):
+        for name in dict.fromkeys([*self._list_unreported(), *self._requests]):
             job = self._gate.configured.get(name)
             if job is None or self._mutes.find(name) is not None:
                 self._requests.pop(name, None)
             elif not self._state.shared or self._is_owner(job, snapshot):
                 self._tell(job, judge.judge(job), snapshot, has_incident=name in open_alerts)
 
-    def _list_untold(self) -> list[str]:
+    def _list_unreported(self) -> list[str]:
         """Return the jobs whose known incidents have something to tell."""
         found = []
         for name, incident in self._incidents.known.items():
             if self._mutes.find(incident.job) is not None:
                 continue
-            if incident.held or (not is_for_hooks(name) and is_untold(incident, self._find_mute_end(incident.job))):
+            if incident.held or (not is_for_hooks(name) and is_unreported(incident, self._find_mute_end(incident.job))):
                 found.append(incident.job)
         return found
 
@@ -196,10 +196,10 @@ class UntoldFinder:
         request = self._requests.get(job.name)
         problems = list_problems(job, health, self._advisers.undone.list_for_alert(job.name), self._loaded.node)
         problem = next((row for row in problems if not row.missed or self._is_news_of_miss(job, row, request)), None)
-        is_teller = job.options.enabled and self._is_teller(job, problem, snapshot)
-        if is_teller and (has_incident or self._may_be_untold(job, health, problem, request, snapshot)):
+        reports_here = job.options.enabled and self._reports_here(job, problem, snapshot)
+        if reports_here and (has_incident or self._may_be_unreported(job, health, problem, request, snapshot)):
             opener = None if has_incident else problem
-            self._alerts.tell_untold(job, opener, unmuted_at=self._find_mute_end(job.name))
+            self._alerts.send_if_unreported(job, opener, unmuted_at=self._find_mute_end(job.name))
         if problem is None and job.name in snapshot.unread_jobs:
             # The unread rows may have work to repair. With a store on each node, they stay unread while a node is down.
             self._has_news = True
@@ -207,11 +207,11 @@ class UntoldFinder:
             return
         self._requests.pop(job.name, None)
         is_unmuted = request is not None and request.event is _Event.UNMUTED
-        is_adopted = is_teller and is_unmuted and self._was_held_elsewhere(job, problem, snapshot)
+        is_adopted = reports_here and is_unmuted and self._was_held_elsewhere(job, problem, snapshot)
         held = self._hooks.list_held(job)
         if held or is_adopted:
             failure = next((row for row in problems if not row.missed), None)
-            reports = self._make_failure_reports(job, failure, snapshot) if is_teller else _NO_FAILURE
+            reports = self._make_failure_reports(job, failure, snapshot) if reports_here else _NO_FAILURE
             self._release(job, reports, snapshot, is_adopted=is_adopted)
 
     def _release(
@@ -234,13 +234,13 @@ class UntoldFinder:
     def _was_muted(self, job: Job, row: RunRecord) -> bool:
         return any(each.covers(row.finished_at) for each in self._mutes.list_intervals(job.name))
 
-    def _is_teller(self, job: Job, problem: RunRecord | None, snapshot: HostSnapshot) -> bool:
-        """Return True unless another node's own store has the incident. The owner tells for a node that is down."""
+    def _reports_here(self, job: Job, problem: RunRecord | None, snapshot: HostSnapshot) -> bool:
+        """Return True unless another node's own store has the incident. The owner reports for a node that is down."""
         if self._state.shared or is_every_node(job) or problem is None or problem.node in (None, self._loaded.node):
             return True
         return self._is_owner(job, snapshot) and not _is_up(problem.node, snapshot)
 
-    def _may_be_untold(
+    def _may_be_unreported(
         self, job: Job, health: JobHealth, problem: RunRecord | None, request: _Request | None, snapshot: HostSnapshot
     ) -> bool:
         """Return True if a problem without an incident needs one."""
