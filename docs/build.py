@@ -44,6 +44,21 @@ METRICS = re.compile(r"(<!-- metrics of the (node|jobs) -->\n).*?(<!-- end -->)"
 COMMAND_LIST = re.compile(r"(<!-- commands -->\n).*?(<!-- end -->)", re.DOTALL)
 NODE_OPTIONS = {"--url", "--socket", "--config", "--token-file"}
 """The options of every command that talks to a node. The page describes them once."""
+COMMON_HELP = re.compile(
+    "|".join(
+        text.replace(" ", r"\s+")
+        for text in (
+            r"(Each PATTERN selects jobs by name and may contain|JOB is a name, or a pattern with) \* and \?\.\s*",
+            r"T is a time such as \S+ a date, or 02:30 for today\. The last two are in the job's time zone\.\s*",
+            r"T is a date, a time of day, or both\. Without an offset, it is in the time zone that most [^.]*\.",
+            r"^Exit code: 0 on success,( 1 if the request fails( or \w+ job is unknown)?,)? 2 for wrong usage\.$",
+            r", 2 for wrong usage(, 130 after Ctrl-C)?",
+        )
+    )
+)
+"""What the help of many commands says about arguments and exit codes. The page says it once, at its top."""
+MIN_SHARING_COMMANDS = 3
+"""An option that has the same meaning in so many commands is described once, above them."""
 ROUTES = re.compile(r"(<!-- routes -->\n).*?(<!-- end -->)", re.DOTALL)
 REASONS = re.compile(r"(<!-- reasons -->\n).*?(<!-- end -->)", re.DOTALL)
 MAJORITY = re.compile(r"(<!-- how often a majority is up -->\n).*?(<!-- end -->)", re.DOTALL)
@@ -57,7 +72,7 @@ OTHER_NAMES = re.compile(r"(<!-- other names -->\n).*?(<!-- end -->)", re.DOTALL
 NAMES = re.compile(r"(<!-- names: (\S+) ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 ALIASES = re.compile(r"(<!-- aliases: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 REPORT = re.compile(r"^(jobs\[\]\.(on[A-Za-z]+|alert)|notify)\.report")
-MIN_SHARING_ROUTES = 3
+MIN_SHARING_ROUTES = 2
 """A parameter that has the same meaning in so many routes is described once, above them."""
 
 
@@ -292,38 +307,63 @@ def _render_metrics(match: re.Match[str]) -> str:
 def _render_commands(match: re.Match[str]) -> str:
     groups = {task.value: {name: one.target for name, one in COMMANDS.items() if one.task is task} for task in Task}
     groups["from plugins"] = {name: one.target for name, one in sorted(list_plugin_commands().items())}
-    parts = []
-    for heading, targets in groups.items():
+    sections = {
+        heading: [
+            entry
+            for name, target in targets.items()
+            for entry in _list_commands(f"cronstable {name}", pkgutil.resolve_name(target))
+        ]
+        for heading, targets in groups.items()
+    }
+    counts = Counter(option for entries in sections.values() for *_, options in entries for option in options)
+    meanings = {flags: text for (flags, text), count in reversed(counts.most_common()) if count >= MIN_SHARING_COMMANDS}
+    common = sorted(meanings.items(), key=lambda option: option[0].partition("--")[2])
+    parts = [_format_options(common)]
+    for heading, entries in sections.items():
         parts.append(f"## {heading.capitalize()}")
-        for name, target in targets.items():
-            parts += _describe_command(f"cronstable {name}", pkgutil.resolve_name(target))
+        for name, command, options in entries:
+            parts += _describe_command(name, command)
+            if own := [option for option in options if option not in common]:
+                parts.append(_format_options(own))
+            if names := [re.findall(r"--[\w-]+", flags)[0] for flags, text in options if (flags, text) in common]:
+                parts.append("Common options: " + ", ".join(f"`{flag}`" for flag in names))
     return match[1] + "".join(f"{part}\n\n" for part in parts) + match[2]
 
 
-def _describe_command(name: str, command: click.Command) -> Iterator[str]:
-    """Yield the paragraphs of a command's help, followed by those of its subcommands."""
+def _list_commands(
+    name: str, command: click.Command, inherited: Collection[tuple[str, str]] = ()
+) -> Iterator[tuple[str, click.Command, list[tuple[str, str]]]]:
+    """Yield a command and its subcommands, each with the flags and the help of the options that its group lacks."""
     context = click.Context(command)
-    yield f"### {name}"
-    yield f"`{' '.join([name, *command.collect_usage_pieces(context)])}`"
-    for paragraph in inspect.cleandoc(command.help or "").replace("\f\n", "").split("\n\n"):
-        # Click does not wrap a paragraph that begins with a backspace.
-        is_verbatim = paragraph.startswith("\b\n")
-        lines = textwrap.dedent(paragraph.removeprefix("\b\n").removeprefix("Examples:\n"))
-        yield f"```text\n{lines}\n```" if is_verbatim else _escape(paragraph)
     options = [option for option in command.params if isinstance(option, click.Option)]
     if {flag for option in options for flag in option.opts} >= NODE_OPTIONS:
         options = [option for option in options if NODE_OPTIONS.isdisjoint(option.opts)]
-    if records := [record for option in options if (record := option.get_help_record(context))]:
-        rows = (f"| `{flags}` | {_escape(' '.join(text.split()))} |" for flags, text in _escape_bars(records))
-        yield "\n".join(["| Option | Meaning |", "|---|---|", *rows])
+    records = [record for option in options if (record := option.get_help_record(context))]
+    yield name, command, [record for record in records if record not in inherited]
     if isinstance(command, click.Group):
         for child in command.list_commands(context):
             if found := command.get_command(context, child):
-                yield from _describe_command(f"{name} {child}", found)
+                yield from _list_commands(f"{name} {child}", found, records)
 
 
-def _escape_bars(records: list[tuple[str, str]]) -> list[tuple[str, str]]:
-    return [(flags.replace("|", r"\|"), text.replace("|", r"\|")) for flags, text in records]
+def _describe_command(name: str, command: click.Command) -> Iterator[str]:
+    """Yield the paragraphs of a command's help. A group's examples are left out, because its subcommands have them."""
+    yield f"### {name}"
+    yield f"`{' '.join([name, *command.collect_usage_pieces(click.Context(command))])}`"
+    for paragraph in inspect.cleandoc(command.help or "").replace("\f\n", "").split("\n\n"):
+        # Click does not wrap a paragraph that begins with a backspace.
+        if not paragraph.startswith("\b\n"):
+            if text := COMMON_HELP.sub("", paragraph).strip():
+                yield _escape(text)
+        elif not isinstance(command, click.Group):
+            lines = textwrap.dedent(paragraph.removeprefix("\b\n").removeprefix("Examples:\n"))
+            yield f"```text\n{lines}\n```"
+
+
+def _format_options(options: Sequence[tuple[str, str]]) -> str:
+    rows = [(f"`{flags}`", _escape(" ".join(text.split()))) for flags, text in options]
+    lines = ["| " + " | ".join(cell.replace("|", r"\|") for cell in row) + " |" for row in rows]
+    return "\n".join(["| Option | Meaning |", "|---|---|", *lines])
 
 
 def _escape(text: str) -> str:

@@ -66,8 +66,8 @@ def from_cron_command(context: click.Context, path: str) -> int:
     cronstable switch from-cron && systemctl enable --now cronstable
 
     A line leaves cron only if the configuration has its job from `import crontab --all --into`. Nothing changes if the
-    configuration has an error, if a crontab has been edited since the import, or if one cannot be written.
-    While the daemon runs, an edited crontab does not hold the others back.
+    configuration has an error, if a crontab has been edited since the import, or if one cannot be written. While the
+    daemon runs, an edited crontab is left out, and the others are still moved.
     """
     machine = context.find_object(Machine) or Machine()  # A test passes its own.
     config = _load(path)

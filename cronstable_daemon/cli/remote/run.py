@@ -70,9 +70,8 @@ def run_command(
     instead, and a script gets a warning.
 
     \f
-    T is a time such as 2026-11-30T02:30, or 02:30 for today. Without an offset it is in the job's time zone. The job
-    gets it in CRONSTABLE_SCHEDULED_AT. A future T is refused, and so is one whose run was interrupted. If T has or
-    may have succeeded, or the job was not due then, a terminal asks first, and a script gets a warning.
+    The job gets T in CRONSTABLE_SCHEDULED_AT. A future T is refused, and so is one whose run was interrupted. If T has
+    or may have succeeded, or the job was not due then, a terminal asks first, and a script gets a warning.
 
     \b
     cronstable run nightly-backup --url http://node-a:8080

@@ -54,9 +54,9 @@ def state_command(context: click.Context, config: str, as_json: bool) -> None:
     cronstable state info -c /etc/cronstable.d
     cronstable state backup state.jsonl
 
-    These commands access the store directly and need no daemon. Daemons may keep running. A backup or migration then
-    contains the writes that were acknowledged when each item was read. Leases are not copied, so stop the daemons
-    before you switch them to a migrated store.
+    These commands access the store directly and need no daemon. Each takes the options below. Daemons may keep running.
+    A backup or migration then contains the writes that were acknowledged when each item was read. Leases are not
+    copied, so stop the daemons before you switch them to a migrated store.
 
     Exit code: 0 on success, 1 for damage or a failure, 2 for wrong usage.
     """

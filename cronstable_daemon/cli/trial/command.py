@@ -88,10 +88,10 @@ def try_command(
     service's environment and not yours, and -e adds a variable.
 
     \f
-    That environment has PATH, LANG, HOME, USER, LOGNAME, SHELL and the umask 022. Your
-    TZ and the switches for crontabs are kept. -e adds a variable, also for ${VAR} in the configuration and for
-    SSH_AUTH_SOCK. A remote run gets only the variables that its job sets. A warning names a program that your PATH
-    finds elsewhere. In a container, the daemon has the image's PATH, so add -e PATH.
+    That environment has PATH, LANG, HOME, USER, LOGNAME, SHELL and the umask 022. Your TZ and the switches for crontabs
+    are kept. -e also applies to ${VAR} in the configuration and to SSH_AUTH_SOCK. A remote run gets only the variables
+    that its job sets. A warning names a program that your PATH finds elsewhere. In a container, the daemon has the
+    image's PATH, so add -e PATH.
 
     A job in /etc/cronstable.d also gets the variables in /etc/default/cronstable and /etc/default/cronstable-site, but
     not those of `systemctl edit`. If you cannot read such a file, set each variable that the job uses with -e.
@@ -104,8 +104,6 @@ def try_command(
 
     Only this job's secrets and variables must exist. The run has its own CRONSTABLE_OCCURRENCE_ID, and no fence. A job
     without `workingDirectory` runs in the current directory.
-
-    T is a time such as 2026-11-30T02:30, or a date. Without an offset it is in the job's time zone.
 
     \b
     cronstable try export -c site/cronstable.d --dry-run

@@ -91,7 +91,7 @@ MESSAGES: Final = _counter("notifier_messages", "Notifications by delivery resul
 STREAMS: Final = _gauge("web_streams", "Streams of the HTTP API that are open.")
 CERTIFICATE: Final = _gauge("certificate_expiry_timestamp_seconds", "When a certificate in use expires.", "use", "file")
 
-WAITING: Final = _gauge("waiting_attempts", "Attempts that admission rules hold back on this node.")
+WAITING: Final = _gauge("waiting_attempts", "Attempts that admission rules delay on this node.")
 POOL_LIMIT: Final = _gauge("pool_limit", "The most runs that the pool allows at once.", "pool")
 POOL_ACTIVE: Final = _gauge("pool_active", "Runs that take room in the pool.", "pool")
 POOL_WAITING: Final = _gauge("pool_waiting", "Attempts in the pool's queue.", "pool")

@@ -70,7 +70,7 @@ class ControlEndpoints:
         done = await self._run_for_jobs(request, body, ResumeJobs(*_parse_selection(body)), alias="")
         return self._respond_paused(request, done, pause=None, selection=body)
 
-    @post("/mute", "Hold back the messages about the failures of jobs", MutedJson, 400, 404, 409, body=MuteJobsJson)
+    @post("/mute", "Suppress the messages about the failures of jobs", MutedJson, 400, 404, 409, body=MuteJobsJson)
     async def _mute(self, request: web.Request) -> web.Response:
         body = await _read_body(request, (*_SELECTION_KEYS, *_MUTE_KEYS))
         jobs, patterns = _parse_selection(body)
@@ -80,7 +80,7 @@ class ControlEndpoints:
         change = self._describe_change(request, done, mute, noun="mute", has_count=True)
         return respond_json(MutedJson(muted=describe_pause(mute), **change))
 
-    @post("/unmute", "End the mutes of jobs, and tell what still fails", MutedJson, 400, 404, 409, body=ResumeJobsJson)
+    @post("/unmute", "End mutes, and report what still fails", MutedJson, 400, 404, 409, body=ResumeJobsJson)
     async def _unmute(self, request: web.Request) -> web.Response:
         body = await _read_body(request, _SELECTION_KEYS)
         done = await self._run_for_jobs(request, body, UnmuteJobs(*_parse_selection(body)), alias="")

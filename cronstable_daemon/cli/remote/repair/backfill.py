@@ -103,9 +103,8 @@ def backfill_command(
     range may hold 5,000 occurrences. The same command continues after a failure or Ctrl-C. It needs a state store.
 
     \f
-    The audit says which times were due, and which are done. Without --force, a time is not started if it was dismissed,
-    may have succeeded, or has a parent that has not succeeded. So is a time before a child joined the chain. No run
-    starts on a drained node.
+    The audit says which times were due, and which are done. A time before a child joined the chain needs --force. No
+    run starts on a drained node.
 
     \b
     cronstable backfill export --from 2026-11-01 --to 2026-11-30 --dry-run

@@ -73,9 +73,9 @@ def dismiss_command(
     The history records who has dismissed the occurrences, and why. Children that they block are dismissed too. Nothing
     is started, and only --force of another command can still start them.
 
-    --succeeded also takes several jobs, patterns, --tag and a range, as after a restore. It then confirms only
-    what may have run, oldest first and parents first. It leaves out known failures, and starts no child that may have
-    run. The same command goes on after a refusal or Ctrl-C.
+    --succeeded also takes several jobs, patterns, --tag and a range, as after a restore. It then confirms only what may
+    have run, oldest first and parents first. It starts no child that may have run. The same command goes on after a
+    refusal or Ctrl-C.
 
     Without a time, it closes the job's failure and gives no occurrence up, as after a manual run that has failed.
     That also releases a job that onlyIfLastSucceeded holds.

@@ -79,13 +79,11 @@ def rerun_command(
     descendant that was dismissed or has succeeded is not rerun. A terminal lists the occurrences and asks first.
 
     \f
-    JOB is a name, or a pattern with * and ?. With a pattern or several jobs, the command leaves out each that has or
-    may have succeeded, was skipped on purpose or would be refused. --force takes only a single name.
+    With a pattern or several jobs, the command leaves out each that has or may have succeeded, was skipped on purpose
+    or would be refused. --force takes only a single name.
 
     --to-repair reruns all that is to repair, of each JOB or of all jobs: oldest first, and parents first. It leaves out
     what may have succeeded or is paused. Ctrl-C cancels no run, and the same command goes on from there.
-
-    T is a time such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone.
 
     \b
     cronstable rerun --to-repair
