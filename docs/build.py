@@ -13,6 +13,7 @@ import textwrap
 from annotationlib import Format
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import groupby
 from math import comb, log10
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -24,7 +25,7 @@ from cronstable.api import JobOptions, build_tls_schema, quorum_size
 from cronstable.config import compose_schema
 from cronstable.cron.lengths import LENGTH_PATTERN
 from cronstable.model.decision import REASON_KINDS, REASON_TEXTS, ReasonKind
-from cronstable.model.job import SECRET_SOURCES
+from cronstable.model.job import MASK_KEY, SECRET_SOURCES
 from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import load_plugins
 from cronstable.testing.clock import VirtualClock
@@ -72,6 +73,8 @@ OTHER_NAMES = re.compile(r"(<!-- other names -->\n).*?(<!-- end -->)", re.DOTALL
 NAMES = re.compile(r"(<!-- names: (\S+) ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 ALIASES = re.compile(r"(<!-- aliases: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 REPORT = re.compile(r"^(jobs\[\]\.(on[A-Za-z]+|alert)|notify)\.report")
+EVERY_REPORTER = re.compile(rf"^report\.\w+\.{MASK_KEY}$")
+CERTIFICATE_KEYS: Any = build_tls_schema("")["properties"]
 MIN_SHARING_ROUTES = 2
 """A parameter that has the same meaning in so many routes is described once, above them."""
 
@@ -93,7 +96,7 @@ def list_keys(schema: Mapping[str, Any]) -> Iterator[Row]:
     """Yield a row per key. Report keys appear once. The keys below defaults and ``mailto`` only repeat others."""
     seen: set[str] = set()
     for key, part in _walk("", schema):
-        key = REPORT.sub("report", key)
+        key = EVERY_REPORTER.sub(f"report.NAME.{MASK_KEY}", REPORT.sub("report", key))
         if key not in seen and not key.startswith(("defaults", "sharedDefaults.", "report.mailto.")) and key != "jobs":
             seen.add(key)
             yield Row(
@@ -120,20 +123,38 @@ def merge_store_keys(rows: Sequence[Row]) -> Iterator[Row]:
             yield row
 
 
+def merge_equal_keys(rows: Sequence[Row]) -> Iterator[Row]:
+    """Yield one row for neighbours that differ only in their names, and none for a map that only groups other rows."""
+    parents = {row.key.rpartition(".")[0] for row in rows}
+    shown = [row for row in rows if row.about or row.key not in parents]
+    for _, group in groupby(shown, lambda row: row._replace(key=row.key.rpartition(".")[0])):
+        first, *others = group
+        yield first._replace(key="`, `".join([first.key, *(row.key.rpartition(".")[2] for row in others)]))
+
+
 def _walk(key: str, part: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    for name, child in part.get("properties", {}).items():
+    if str(part.get("description", "")).startswith("As `"):
+        return  # The key that it names has the rows.
+    for name, child in _list_own_keys(part).items():
         path = f"{key}.{name}" if key else name
         yield path, child
         # The inside of a free-form value, such as a pod template, is not ours to list.
-        if "type" in child and not _is_secret(child) and not _is_certificates(child):
+        if "type" in child:
             yield from _walk(path, child)
     items = part.get("items", {})
     # A key that takes one mapping or a list of them, such as a schedule, is listed once.
     if "properties" in items and items["properties"] != part.get("properties"):
         yield from _walk(f"{key}[]", items)
     entries = part.get("additionalProperties")
-    if isinstance(entries, Mapping) and not _is_secret(entries):
+    if isinstance(entries, Mapping):
         yield from _walk(f"{key}.NAME", entries)
+
+
+def _list_own_keys(part: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the keys of a map without those of a secret or of certificates, which the page describes once."""
+    keys = part.get("properties", {})
+    common = SECRET_SOURCES if keys.keys() >= SECRET_SOURCES else CERTIFICATE_KEYS if _is_certificates(part) else ()
+    return {name: child for name, child in keys.items() if name not in common}
 
 
 def _is_secret(part: Mapping[str, Any]) -> bool:
@@ -141,7 +162,7 @@ def _is_secret(part: Mapping[str, Any]) -> bool:
 
 
 def _is_certificates(part: Mapping[str, Any]) -> bool:
-    return bool(part.get("properties") == build_tls_schema("")["properties"])
+    return all(part.get("properties", {}).get(name) == child for name, child in CERTIFICATE_KEYS.items())
 
 
 def _format_type(part: Mapping[str, Any]) -> str:
@@ -165,7 +186,7 @@ def _format_default(key: str, part: Mapping[str, Any]) -> str:
         return ""  # Without the key, stdout is treated in a third way.
     name = re.sub(r"(?<=[a-z])([A-Z])", r"_\1", key.removeprefix("jobs[].")).lower()
     value = getattr(JobOptions(), name, None) if key.startswith("jobs[].") else None
-    return f"`{_format_value(value)}`" if isinstance(value, str | int | float) else ""
+    return f"`{_format_value(value)}`" if isinstance(value, str | int | float) and value != "" else ""
 
 
 def _format_value(value: object) -> str:
@@ -174,11 +195,11 @@ def _format_value(value: object) -> str:
 
 def render_page(page: str, schema: Mapping[str, Any]) -> str:
     """Return the page with its marked blocks regenerated."""
-    key_rows = list(merge_store_keys(list(list_keys(schema))))
+    key_rows = list(merge_equal_keys(list(merge_store_keys(list(list_keys(schema))))))
 
     def render_keys(match: re.Match[str]) -> str:
         sections = match[2].replace("[]", "").split()
-        lines = "".join(f"{row}\n" for row in key_rows if re.split(r"[.\[]", row.key)[0] in sections)
+        lines = "".join(f"{row}\n" for row in key_rows if re.split(r"[.\[`]", row.key)[0] in sections)
         return f"{match[1]}| Key | Type | Default | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
 
     page = MAJORITY.sub(_render_majority, METRICS.sub(_render_metrics, page))

@@ -46,7 +46,7 @@ def secret(description: str) -> JsonSchema:
     """Return the schema of a secret that comes from a value, a file or an environment variable."""
     return {
         "type": "object",
-        "description": f"{description}. The first source that is set is used.",
+        "description": f"{description}.",
         "properties": {
             "value": {"type": ["string", "null"], "writeOnly": True, "description": "The secret itself."},
             "fromFile": {"type": ["string", "null"], "description": "A file that holds the secret."},

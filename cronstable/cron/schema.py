@@ -21,7 +21,7 @@ SCHEDULE_ITEM: Final[Mapping[str, Any]] = {
         "from": _text("The first day or time. `every` counts from it.", "2027-02-01"),
         "until": _text("The last day or time.", "2027-02-28"),
         **{
-            column: _text(f"The column `{column}`.", "*")
+            column: _text("A column of a cron expression.", "*")
             for column in ("second", "minute", "hour", "dayOfMonth", "month", "year", "dayOfWeek")
         },
         "dayMatch": {

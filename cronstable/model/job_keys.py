@@ -88,7 +88,7 @@ _exit_codes = partial(_define, "array", items={"type": "integer", "minimum": 0, 
 _FAILS_WHEN: Final = (
     ("producesStdout", "produces_stdout", "Fail if output was captured on stdout."),
     ("producesStderr", "produces_stderr", "Fail if output was captured on stderr. Only a written `true` retries that."),
-    ("nonzeroReturn", "nonzero_return", "Fail if the exit code is not 0, or in `successExitCodes` or `skipExitCodes`."),
+    ("nonzeroReturn", "nonzero_return", "Fail unless the exit code is 0, in `successExitCodes` or in `skipExitCodes`."),
     ("always", "always", "Fail whenever the command exits."),
 )
 FAILS_WHEN_FIELDS: Final[Mapping[str, str]] = MappingProxyType({key: name for key, name, _ in _FAILS_WHEN})

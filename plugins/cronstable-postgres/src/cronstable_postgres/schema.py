@@ -57,7 +57,7 @@ CLUSTER_SCHEMA: Final = _build_section(
         "format": "seconds",
         "minimum": 3,
         "default": DEFAULT_TTL,
-        "description": "The lease duration in seconds, at least 3; renewed every ttl / 3, 5 by default.",
+        "description": "The lease duration in seconds, at least 3.",
     },
 )
 STATE_SCHEMA: Final = _build_section(
