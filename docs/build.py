@@ -75,6 +75,26 @@ ALIASES = re.compile(r"(<!-- aliases: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTA
 REPORT = re.compile(r"^(jobs\[\]\.(on[A-Za-z]+|alert)|notify)\.report")
 EVERY_REPORTER = re.compile(rf"^report\.\w+\.{MASK_KEY}$")
 CERTIFICATE_KEYS: Any = build_tls_schema("")["properties"]
+API_FIELD = "api: tuple[int, int] = API_VERSION"
+"""The last field of every descriptor. The entry page describes it once."""
+CREATED_BY_THE_HOST = {
+    "Action",
+    "Alert",
+    "AlertGroup",
+    "ElectionContext",
+    "HeldTerm",
+    "HostSnapshot",
+    "JobHealth",
+    "JobHistory",
+    "JobOptions",
+    "LiveRun",
+    "OutputPage",
+    "Repair",
+    "RunLog",
+    "Series",
+}
+"""A plugin only reads these values, so their entries show no defaults."""
+EMPTY_VALUES = {"dict()": "{}", "list()": "[]", "MappingProxyType({})": "{}"}
 MIN_SHARING_ROUTES = 2
 """A parameter that has the same meaning in so many routes is described once, above them."""
 
@@ -285,14 +305,31 @@ def _describe_name(path: str) -> str:
         if isinstance(member, ast.Expr):
             head[-1] += f"  # {ast.literal_eval(member.value)}"
         elif not isinstance(member, ast.FunctionDef | ast.AsyncFunctionDef):
-            head.append(ast.unparse(member))
+            head.append(_format_field(member, with_default=name not in CREATED_BY_THE_HOST))
         elif member.name == "__init__":
-            head.append(_format_signature(member).replace("__init__", name).removesuffix(" -> None"))
+            head.append(_format_signature(member).replace("__init__", name))
         elif not member.name.startswith("_") and (text := ast.get_docstring(member)):
             methods.append(f"**`{_format_signature(member)}`**\n\n{text}")
-    code = "\n".join(f"    {line}" for line in head)
+    code = "\n".join(f"    {line}" for line in head if line != API_FIELD)
     paragraphs = [f"### {name}", code, ast.get_docstring(node), *methods]
     return "".join(f"{paragraph}\n\n" for paragraph in paragraphs if paragraph).replace("``", "`")
+
+
+def _format_field(field: ast.stmt, *, with_default: bool) -> str:
+    """Return the line of a field. Of a call of ``dataclasses.field``, only the default concerns a plugin."""
+    if not isinstance(field, ast.AnnAssign):
+        return ast.unparse(field)
+    declaration = f"{ast.unparse(field.target)}: {ast.unparse(field.annotation)}"
+    default = field.value
+    if isinstance(default, ast.Call) and ast.unparse(default.func) == "field":
+        options = {keyword.arg: keyword.value for keyword in default.keywords}
+        default = options.get("default")
+        if factory := options.get("default_factory"):
+            default = factory.body if isinstance(factory, ast.Lambda) else ast.Call(factory)
+    if default is None or not with_default:
+        return declaration
+    text = ast.unparse(default)
+    return f"{declaration} = {EMPTY_VALUES.get(text, text)}"
 
 
 def _format_signature(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
@@ -300,7 +337,8 @@ def _format_signature(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
     if "property" in map(ast.unparse, function.decorator_list):
         return f"{function.name}: {returns}"
     arguments = re.sub(r"^(self|cls)(, )?", "", ast.unparse(function.args))
-    return f"{'async ' * isinstance(function, ast.AsyncFunctionDef)}{function.name}({arguments}) -> {returns}"
+    call = f"{'async ' * isinstance(function, ast.AsyncFunctionDef)}{function.name}({arguments})"
+    return call if returns == "None" else f"{call} -> {returns}"
 
 
 def _render_code(match: re.Match[str]) -> str:

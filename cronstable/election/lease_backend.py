@@ -67,7 +67,10 @@ LOG_INTERVAL: Seconds = 60.0
 
 
 class LeaseBackend:
-    """An ``Election`` (and ``RebootLedger``, ``Observable``) over any ``LeaseStore``.
+    """An ``Election`` over any ``LeaseStore``.
+
+    It also implements ``Observable``, ``RebootLedger``, ``SupportsDrain``, ``SupportsFastStop`` and ``HasClaimLog``.
+    Call ``run`` only once. It ends by releasing the lease and closing the store.
 
     - ``timing``: intervals and deadlines, usually ``LeaseTiming.for_ttl(ttl, context.connect_timeout)``.
     - ``capabilities``: those in the backend's descriptor. With EXPIRES_ITSELF no record is taken over for its age.
@@ -146,7 +149,7 @@ class LeaseBackend:
     # -- queries ------------------------------------------------------------------------------------------------------
 
     def view(self) -> ClusterView:
-        """Return the current cluster view. Deadlines are compared with the clock on every call."""
+        # Deadlines are compared with the clock on every call.
         state = self._state
         boot = self._host.clock.now().boot
         fields = tuple(self._lease_fields() if callable(self._lease_fields) else self._lease_fields)
@@ -206,18 +209,18 @@ class LeaseBackend:
         return lease.is_quorate(self._state, self._host.clock.now().boot)
 
     async def wait_change(self) -> None:
-        """Return after the next change of leadership, quorum, the known leader or the @reboot marks."""
+        # Return after the next change of leadership, quorum, the known leader or the @reboot marks.
         if self._change is None:
             self._change = anyio.Event()
         await self._change.wait()
 
     def reboot_ran(self, job: str) -> bool | None:
-        """Return whether a deferred @reboot job has run under the current job-set id, or None if not known yet."""
+        # Return whether a deferred @reboot job has run under the current job-set id, or None if not known yet.
         self._has_reboot_jobs = True
         return self._reboot_marks.has_run(job)
 
     async def mark_reboot_ran(self, job: str) -> bool:
-        """Record an @reboot run before it starts. Return False if the job must not run, as on a follower."""
+        # Record an @reboot run before it starts. Return False if the job must not run, as on a follower.
         if self._state.grant is None:
             return False  # Do not wait for the lock, which a request to an unreachable store may hold.
         async with self._store_free:
@@ -230,7 +233,6 @@ class LeaseBackend:
 
     @property
     def claims(self) -> Claims | None:
-        """The claim log, tied to the current term, or None if the store has none."""
         return self._claims
 
     @property
@@ -240,12 +242,12 @@ class LeaseBackend:
 
     @property
     def term(self) -> HeldTerm | None:
-        """The current term with the run ids that it inherited, or None."""
+        """See ``Claims.term``."""
         return self._returned_claims.make_term(self.grant, self._rollback_watch.forgot_until)
 
     @property
     def leads(self) -> bool:
-        """Whether this process may act as leader now."""
+        """The result of ``LeaseBackend.is_leader``, even if a subclass overrides that."""
         return lease.is_leader(self._state, self._host.clock.now().boot)
 
     @property
@@ -260,18 +262,16 @@ class LeaseBackend:
             self._sleep.cancel()
 
     def set_drained(self, is_drained: bool) -> None:
-        """Release the lease and stop competing for it, or compete again."""
         self._step(SetDrained(is_drained))
         self._sleep.cancel()
 
     def hurry(self) -> None:
-        """Limit the release on shutdown to one more second, for example after a second stop signal."""
+        # Limit the release on shutdown to one more second, for example after a second stop signal.
         self._hurried.set()
 
     # -- the task -----------------------------------------------------------------------------------------------------
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """Run the election until cancelled, then release the lease and close the store. Call this only once."""
         if self._state.phase is not LeasePhase.RUNNING:
             raise RuntimeError("a LeaseBackend runs once: build a new one")
         try:

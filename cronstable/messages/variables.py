@@ -89,10 +89,7 @@ _CONFIG_TEXTS: Final[Mapping[str, tuple[str, str]]] = {
 def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENVIRONMENT) -> dict[str, Json]:
     """Return the template variables of a job report or cluster event. Variables that do not apply are None.
 
-    ``environment`` is ``environ`` overlaid with the job's environment. ``stdout`` and ``stderr`` keep their last 16
-    KiB, after a truncation notice. Times are RFC 3339 in UTC. ``subject`` and ``message`` are ready-made text.
-    ``short_message`` has only the last lines of the output, for a chat.
-    ``fail_text`` is ``fail_reason`` in plain words.
+    ``environment`` is ``environ`` overlaid with the job's environment. Times are RFC 3339 in UTC.
     """
     variables = _build_variables(message, environ)
     if variables["name"] == SAMPLE_NAME:

@@ -156,7 +156,7 @@ class AdmissionRule(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class WaitingAttempt:
-    """An attempt that a rule holds back since Unix time ``since``. It is missed at ``deadline``, if there is one."""
+    """An attempt that a rule has delayed since Unix time ``since``. It is missed at ``deadline``, if any."""
 
     job: str
     scheduled_at: EpochSeconds | None

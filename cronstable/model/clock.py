@@ -31,7 +31,7 @@ def time_until_next_tick(every: Seconds, now: Instant) -> Seconds:
 
 
 class Clock(Protocol):
-    """The only source of time. The daemon has a real one, tests a virtual one."""
+    """The only source of time."""
 
     def now(self) -> Instant:
         """Read both clocks at once."""

@@ -35,10 +35,11 @@ _SECRET_PARAM_NAME: Final = re.compile("password|secret|token", re.IGNORECASE)
 
 @dataclass(frozen=True, slots=True)
 class JobOptions:
-    """All settings of a job except its name, command and schedule. Jobs with equal settings share one instance.
+    """All settings of a job except its name, command and schedule.
 
-    Durations are in seconds. ``raw`` holds the validated keys that have no field here, under their YAML names. Secrets
-    in it are still references, such as ``{"fromEnvVar": ...}``. ``from_crontab``: the job is a line of a crontab.
+    ``JobOptions()`` has the default of each key. Durations are in seconds. ``raw`` holds the validated keys that have
+    no field here, under their YAML names. Secrets in it are still references, such as ``{"fromEnvVar": ...}``.
+    ``from_crontab``: the job is a line of a crontab.
     ``rule_keys``: the settings of the job's admission rules, for the job-set ID and the job's definition.
     ``secret_files``: the name and the file of each variable that comes ``fromFile``. ``environment`` has the others.
     ``is_stdout_implied``: the job has no ``captureStdout``, so ``capture_stdout`` is true only with a log store.
@@ -46,8 +47,10 @@ class JobOptions:
     ``has_other_user``: ``user`` names another user than the daemon's own.
     ``hides_params_by_name``: a parameter whose name suggests a secret is one. A runner may rule that out.
 
-    The properties read ``raw``. They return the key's default if it is missing there.
+    The properties read ``raw``, or else return the key's default.
     """
+
+    # Jobs with equal settings share one instance.
 
     enabled: bool = JOB_KEYS["enabled"].default
     shell: str = JOB_KEYS["shell"].default
@@ -100,7 +103,7 @@ class JobOptions:
 
     @property
     def repairs_paused(self) -> bool:
-        """True if ``onPaused`` is ``repair``, which is the default with ``onMissed: run-all``."""
+        """True if ``onPaused`` is ``repair``, as written or by default."""
         if not has_on_paused(self):
             return self.on_missed is OnMissed.RUN_ALL
         return bool(self._read("onPaused") == "repair")
@@ -143,12 +146,12 @@ class JobOptions:
 
     @property
     def at_each_start(self) -> bool:
-        """True if ``@reboot`` means each start of the daemon, even with a ``state`` section."""
+        """True if ``@reboot`` means each start of the daemon."""
         return bool(self._read("atEachStart"))
 
     @property
     def inherits_environment(self) -> bool:
-        """True if the job gets all variables of the daemon. By default, a job of another user does not."""
+        """True if the job gets all variables of the daemon."""
         if "inheritEnvironment" not in self.raw:
             return not self.has_other_user
         return bool(self.raw["inheritEnvironment"])

@@ -20,7 +20,7 @@ class StoreUnavailable(Exception):
 class StoreFull(StoreUnavailable):
     """The store refused a write for its size or for lack of space. The write has not taken effect and never will.
 
-    Raise it from ``CasStore.swap``, with the cause and the remedy as the message. An append then returns ``Full``.
+    The message has the cause and the remedy. An append then returns ``Full``.
     """
 
     def __init__(self, message: str) -> None:
@@ -92,7 +92,7 @@ class Grant:
 class HeldTerm:
     """The term that this process holds, identified by the lease's ``fence``.
 
-    ``returned``: ids of runs that the previous holder claimed but had not started when it released the lease.
+    ``returned``: as in ``Vacant``.
     ``forgot_until``: the store went back in time, and may lack the claims that were made up to this boot time.
     """
 
@@ -185,7 +185,7 @@ class Unknown:
 class Span:
     """The numbers of the first and last record in a claim log, both 0 if there is no log.
 
-    This is only a hint, because a listing can lag. ``at``: wall seconds by the store's clock, if it has one.
+    They are only a hint, because a listing can lag. Only ``append`` is authoritative. ``at``: as in ``Won``.
     """
 
     first: int

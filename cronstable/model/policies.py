@@ -20,7 +20,7 @@ WROTE_TO_STDERR: Final = "failsWhen=producesStderr and stderr is not empty"
 
 
 class ClusterPolicy(StrEnum):
-    """Selects the nodes that run a job when an election is configured."""
+    """The values of the key ``clusterPolicy``."""
 
     LEADER = "Leader"
     PREFER_LEADER = "PreferLeader"
@@ -28,7 +28,7 @@ class ClusterPolicy(StrEnum):
 
 
 class ConcurrencyPolicy(StrEnum):
-    """Selects what happens when a job is due while it is still running."""
+    """The values of the key ``concurrencyPolicy``."""
 
     ALLOW = "Allow"
     FORBID = "Forbid"

@@ -18,7 +18,7 @@ class RepairPlan:
     ``queues``: one for each chain or single job, which does not depend on the others. Each of its steps has the entries
     whose repairs are for one time, and begins when the step before it has ended.
     ``left_out``: the other entries, each with the reason.
-    ``paused``: by the job of a rerun, the descendants that a pause may hold back. The rerun ends without them.
+    ``paused``: by the job of a rerun, the descendants that a pause may keep from starting. The rerun ends without them.
     """
 
     queues: Sequence[Sequence[Sequence[RepairEntry]]]

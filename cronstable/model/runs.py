@@ -76,7 +76,7 @@ class RowKind(StrEnum):
     NOTHING_TO_DO = "nothing_to_do"
     """A run has ended with one of its job's ``skipExitCodes``. Unlike any other skip, it has started."""
     OTHER_SKIP = "other_skip"
-    """Any other skip, such as one whose reason only a later release knows."""
+    """Any other skip, such as one with an unknown reason."""
 
 
 _DROPS = OVERLAP_SKIPS | {Reason.LAST_NOT_SUCCEEDED, Reason.DISABLED}
@@ -129,7 +129,7 @@ class RunKey:
     ``requested_for`` is the scheduled time that the caller of a manual start gave. It never affects the job's schedule.
     ``params`` and ``started_by`` are that caller's parameters and label. Retries keep all three.
     ``scheduled_date`` and ``timezone`` are the date and the zone that the run has got for its time. They are None
-    before its start, without a time, and in a row that lacks them, such as a skip or an old row.
+    before its start, without a time, and in a row that lacks them, such as a skip.
     """
 
     run_id: str
@@ -204,18 +204,19 @@ class RunRecord:
     """A finished run or a skipped occurrence. A skip has a ``skip_reason``.
 
     Of the skips, only a run that had nothing to do has an exit code.
+    ``retry_after``, ``sorts_at`` and ``raw_output`` are not stored. A stored row may also lack ``param_values`` and
+    ``is_silent``.
     ``stdout``, ``stderr``: the saved output (``saveLimit``) with secrets masked, None if not captured.
     ``resources``: None without ``monitorResources``. ``node``: the node that ran or skipped it, if recorded.
-    ``handle``: a runner's name for the run, if known. It is None for a command.
-    ``retry_after``: the least delay before a retry, if the runner asked for one. It is not stored.
+    ``handle``, ``cancelled_by``: as in ``LiveRun``.
+    ``retry_after``: the least delay before a retry, if the runner asked for one.
     ``skipped_until``, ``skipped_count``: the last time and the number of the occurrences that a gap row stands for.
-    ``sorts_at``: replaces ``finished_at`` in the order of rows, if a wrong clock dated the row. It is not stored.
-    ``cancelled_by``: the label of the caller who cancelled the run.
+    ``sorts_at``: replaces ``finished_at`` in the order of rows, if a wrong clock dated the row.
     ``skip_detail``: the reason of an admission rule or of an operator for the skip or the confirmation, in words.
-    ``param_values``: all parameters as the run had them, including the defaults. An old row may lack them.
-    ``raw_output``: (stream, text) pairs with secrets, only if the job asks for unmasked output. It is not stored.
+    ``param_values``: all parameters as the run had them, including the defaults.
+    ``raw_output``: (stream, text) pairs with secrets, only if the job asks for unmasked output.
     ``line_key``: an opaque text that identifies the command of a crontab job, whose name may pass to another line.
-    ``is_silent``: the run wrote to no captured stream, so it has no log. An old row may not say that.
+    ``is_silent``: the run wrote to no captured stream, so it has no log.
     ``former_name``: the name under which the row was recorded, if its job has been renamed since.
     ``error_line``: a failed run's first line with a text of ``failsWhen.outputContains``, with secrets masked.
     Without such a line, it is the error line if that is in ``shown_stdout``.
@@ -273,12 +274,12 @@ class RunRecord:
 
     @property
     def missed(self) -> bool:
-        """True for a skip that nobody asked for."""
+        """True for a skip that was not asked for."""
         return self.kind is RowKind.MISSED
 
     @property
     def confirmed(self) -> bool:
-        """True for the row in which an operator says that the work of an occurrence is done. Nothing ran for it."""
+        """True for the row in which an operator says that the work of an occurrence is done."""
         return self.kind is RowKind.CONFIRMATION
 
     @property

@@ -52,9 +52,7 @@ class Capability(StrEnum):
 class ElectionBackend:
     """An election backend, selected with ``cluster.backend: <name>`` and configured in ``cluster.<name>``.
 
-    ``schema``: that section's JSON Schema, with ``$id``, ``examples`` and ``additionalProperties: false``, or None.
-    ``factory``: a ``"module:callable"``, imported when selected. ``factory(context, host)`` returns an ``Election``.
-    ``parse``: converts the validated section to settings or raises ``InvalidSettings``. None keeps the mapping.
+    ``factory(context, host)`` returns an ``Election``.
     """
 
     name: str
@@ -67,11 +65,10 @@ class ElectionBackend:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StateStoreBackend:
-    """A durable state store, selected with ``state.backend: <name>``.
+    """A durable state store, selected with ``state.backend: <name>`` and configured in ``state.<name>``.
 
-    ``schema``: the JSON Schema of ``state.<name>``. With None, the store's section is all of ``state``.
-    ``parse``: converts the validated section to settings or raises ``InvalidSettings``. None keeps the mapping.
-    ``factory``: a ``"module:callable"``. ``factory(settings, host)`` returns a ``StateStore``, without I/O.
+    Without a ``schema``, the store's section is all of ``state``. ``factory(settings, host)`` returns a ``StateStore``,
+    without I/O.
     """
 
     name: str
@@ -87,9 +84,9 @@ class NotifierBackend:
     """A notifier, configured under ``report.<name>`` in a job's hooks and in ``notify``.
 
     ``schema`` must not require keys that ``defaults`` could supply, because each file is validated separately.
-    ``parse`` receives the merged section at load time, and returns None if it has no recipient. ``factory(settings,
-    host)`` returns a ``Notifier``. It runs in a thread, so it may do slow imports. The host calls it for the first
-    message, and again after an idle period.
+    ``parse`` receives the merged section at load time, and returns None if it has no recipient.
+    ``factory(settings, host)`` returns a ``Notifier``. It runs in a thread, so it may do slow imports. The host calls
+    it for the first message, and again after an idle period.
     ``review_secret(section, problem, is_empty)`` receives each problem of a secret in the section, as it is written. It
     returns the problem to report, or None if the secret is not needed.
     ``check(settings)`` yields advisories about a section that works but is probably wrong. Paths start in the section.
@@ -119,6 +116,7 @@ class RunnerBackend:
     loop for each run and each warm-up, so it must not block.
     ``lifespan``: a ``"module:callable"`` for what runs share, such as connections. ``lifespan(host)`` returns an async
     context manager, which lasts from the first use until shutdown. Its value becomes the factory's third argument.
+    Shutdown cancels it, so shield its cleanup. If it fails, the next run gets a new one.
     ``describe(settings)`` returns the line that is shown in place of a command. It must contain no secret.
     ``idempotent``: a second ``start`` of an attempt returns the first run. Only then is an unconfirmed start repeated.
     ``durable``: runs outlive their daemon, and another daemon can follow them.
@@ -175,8 +173,8 @@ class ConfigFragment:
 class ServiceProvider:
     """A long-running service that runs when the key ``section`` is configured, or always if ``section`` is empty.
 
-    ``section`` is a top-level key or a key below ``cluster``. Editing it does not restart the election. ``schema``
-    describes it. ``parse`` may return None to disable the service. ``factory(settings, host)`` returns a ``Service``.
+    ``section`` is a top-level key or a key below ``cluster``. Editing it does not restart the election. ``parse`` may
+    return None to disable the service. ``factory(settings, host)`` returns a ``Service``.
     """
 
     name: str
@@ -189,9 +187,8 @@ class ServiceProvider:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogStoreBackend:
-    """A store for the whole output of runs. It is used when the top-level key ``section`` is configured.
+    """A log store, which is used when the top-level key ``section`` is configured.
 
-    ``schema`` describes the section. ``parse`` converts it to settings or raises ``InvalidSettings``.
     ``factory(settings, host)`` returns an async context manager whose value is a ``LogStore``. Its module is imported
     in a thread. Entering must not wait for the store. Leaving saves what is left, and is cancelled after five seconds.
     """
@@ -239,7 +236,7 @@ class CalendarSource:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RuleProvider:
-    """An admission rule, which lets attempts start, wait or be skipped.
+    """The descriptor of an admission rule.
 
     ``factory(context)`` receives a ``RuleContext`` and returns an ``AdmissionRule``. The host calls it for each load of
     a configuration that uses one of ``keys``, or of every configuration if there are none. It may block.

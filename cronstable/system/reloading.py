@@ -62,7 +62,7 @@ class Reloading[T]:
             raise PluginError(f"{self._where}: no answer from {self._source} within {self._timeout:g} s") from None
 
     async def refresh(self) -> None:
-        """Reload changed files. If they fail to load, for example while half-written, keep the old value."""
+        """Reload changed files."""
         log = self._host.log
         prefix = self._where.partition(".")[0]
         try:

@@ -43,27 +43,22 @@ class FakeView:
     times: Mapping[str, Sequence[EpochSeconds]] = field(default_factory=dict)
 
     def list_pool(self, pool: str) -> Sequence[ActiveAttempt]:
-        """Return the attempts that take room in a pool."""
         self.reads.append(("list_pool", pool, None))
         return tuple(map(ActiveAttempt, self.pools.get(pool, ())))
 
     def list_active(self, job: str) -> Sequence[ActiveAttempt]:
-        """Return the active attempts of a job."""
         self.reads.append(("list_active", job, None))
         return tuple(ActiveAttempt(name) for name in self.active if name == job)
 
     def get_status(self, job: str, scheduled_at: EpochSeconds) -> OccurrenceStatus:
-        """Return the status of an occurrence."""
         self.reads.append(("get_status", job, scheduled_at))
         return self.statuses.get((job, scheduled_at), self.statuses.get(job, OccurrenceStatus.PENDING))
 
     def is_missed(self, job: str, scheduled_at: EpochSeconds) -> bool:
-        """Return True if a skipped occurrence counts as missed."""
         self.reads.append(("is_missed", job, scheduled_at))
         return job in self.missed
 
     def find_occurrence(self, job: str, until: EpochSeconds) -> EpochSeconds | None:
-        """Return the newest time up to ``until`` at which a job was due."""
         self.reads.append(("find_occurrence", job, until))
         return max((at for at in self.times.get(job, (until,)) if at <= until), default=None)
 

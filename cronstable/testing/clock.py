@@ -94,8 +94,8 @@ def run_virtual[T](function: Callable[[], Awaitable[T]]) -> T:
 class VirtualClock:
     """A ``Clock`` whose wall and boot readings a test controls independently.
 
-    It follows the function ``time`` if one is given, and otherwise moves only with ``advance``. Inside ``run_virtual``,
-    use ``of_loop`` so that the clock agrees with the loop's sleeps and timeouts.
+    It follows the function ``time`` if one is given, and otherwise only ``advance`` moves it and ends a ``sleep``.
+    Inside ``run_virtual``, use ``of_loop`` so that the clock agrees with the loop's sleeps and timeouts.
     """
 
     def __init__(self, *, wall: float = 1_800_000_000.0, boot: float = 1000.0, time: Callable[[], float] | None = None):
@@ -110,20 +110,18 @@ class VirtualClock:
 
     @classmethod
     def of_loop(cls, *, wall: float = 1_800_000_000.0, boot: float = 1000.0) -> VirtualClock:
-        """Return a clock that follows the running event loop. Call it inside ``run_virtual``."""
+        """Return a clock that follows the running event loop."""
         return cls(wall=wall, boot=boot, time=asyncio.get_running_loop().time)
 
     def _elapsed(self) -> float:
         return self._moved if self._time is None else self._time() + self._moved
 
     def now(self) -> Instant:
-        """Return the wall and boot readings."""
         elapsed = self._elapsed()
         boot = self._frozen if self._frozen is not None else self._boot + elapsed
         return Instant(wall=self._wall + elapsed, boot=boot)
 
     async def sleep(self, seconds: Seconds) -> None:
-        """Wait until ``advance`` has added ``seconds``. A clock that follows a loop sleeps on that loop instead."""
         if self._time is not None or seconds <= 0:
             await anyio.sleep(max(0.0, seconds))
             return
@@ -133,7 +131,7 @@ class VirtualClock:
         await event.wait()
 
     def advance(self, seconds: Seconds) -> None:
-        """Move both readings forward and wake due sleepers. On a clock that follows a loop, this mimics a suspend."""
+        """Move both readings forward. On a clock that follows a loop, this mimics a suspend."""
         self._moved += seconds
         while self._sleepers and self._sleepers[0][0] <= self._moved:
             heapq.heappop(self._sleepers)[2].set()

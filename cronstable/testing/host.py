@@ -113,11 +113,12 @@ class NoProcesses:
 
 
 class FakeHost:
-    """A ``Host`` to pass to a plugin's factory in a test.
+    """A ``Host`` to pass to a plugin's factory in a test. It is an idle daemon without jobs, events, output or state.
 
     ``name`` is the node name and the random seed. Pass ``fs``, ``http`` or ``processes`` if the plugin uses them.
-    ``log_lines`` (level, text), ``commands``, ``published`` and ``expiries`` record the plugin's calls. A test can add
-    decisions to ``ring`` and runs, oldest first, to ``history``.
+    ``log_lines`` has the (level, text) of each log line. ``commands``, ``published`` and ``expiries`` record the calls
+    of ``do``, ``publish`` and ``certificates``. Each command succeeds.
+    A test can add decisions to ``ring`` and runs, oldest first, to ``history``.
     """
 
     def __init__(
@@ -148,13 +149,11 @@ class FakeHost:
 
     @property
     def fs(self) -> FileSystem:
-        """The file system given at construction."""
         if self._fs is None:
             raise LookupError("this FakeHost was made without a file system: FakeHost(clock, fs=...)")
         return self._fs
 
     def snapshot(self) -> HostSnapshot:
-        """Return the snapshot of an idle daemon without jobs."""
         wall = self.clock.now().wall
         return HostSnapshot(
             version="2.0.0",
@@ -170,40 +169,32 @@ class FakeHost:
         )
 
     async def events(self, *kinds: type[Event]) -> AsyncIterator[Event]:
-        """Yield no events."""
         nothing: tuple[Event, ...] = ()
         for event in nothing:
             yield event
 
     async def output(self, run_id: str, after: int = 0) -> AsyncIterator[Line]:
-        """Yield no lines."""
         nothing: tuple[Line, ...] = ()
         for line in nothing:
             yield line
 
     def decisions(self, job: str, limit: int = 100) -> Sequence[DecisionRecord]:
-        """Return the job's newest decisions from ``ring``."""
         return tuple(islice(self.ring.iter_job(job), max(0, limit)))
 
     async def runs(self, job: str, limit: int = 100) -> Sequence[RunRecord]:
-        """Return the job's newest runs from ``history``."""
         return tuple(reversed(self.history.get(job, ())))[: max(0, limit)]
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
-        """Record the command in ``commands`` and report success."""
         self.commands.append((command, by))
         return Done()
 
     def publish(self, fleet: FleetReport) -> None:
-        """Record the report in ``published``."""
         self.published.append(fleet)
 
     def certificates(self, use: str, ends: Sequence[tuple[str, float]]) -> None:
-        """Record the expiry times in ``expiries``."""
         self.expiries[use] = tuple(ends)
 
     async def stored(self, kind: Literal["streams", "documents"], prefix: str = "") -> Sequence[str] | None:
-        """Return None, as a daemon without durable state does."""
         return None
 
     def logged(self, text: str) -> list[str]:

@@ -12,7 +12,7 @@ from cronstable.plugin.descriptors import Capability
 
 
 class CasBackend(LeaseBackend):
-    """The ``LeaseBackend`` of a ``CasStore``, with claims and @reboot marks. A reload checks the new store first."""
+    """The ``LeaseBackend`` of a ``CasStore``, with claims and @reboot marks. Its ``rehearse`` calls ``check``."""
 
     def __init__(
         self,
@@ -35,7 +35,7 @@ class CasBackend(LeaseBackend):
         self._driver_errors = tuple(store.errors)
 
     async def rehearse(self) -> None:
-        """Run ``CasStore.check``. Close the store if that fails, because this election will never run."""
+        # Close the store if the check fails, because this election will never run.
         timeout = self._context.connect_timeout
         try:
             with anyio.move_on_after(timeout):

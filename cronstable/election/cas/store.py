@@ -57,9 +57,8 @@ STORE_TIME_MAX_AGE: Seconds = 60.0
 class CasStore(ABC):
     """A ``LeaseStore``, ``ClaimLog``, ``RebootMarks`` and ``StartKeys`` for any store with compare-and-swap.
 
-    Implement ``get`` and ``swap``. ``watch``, ``read_time``, ``check`` and ``aclose`` are optional. Keys are short
-    ASCII names such as ``lease``; add your own prefix for each election. Never let a key expire. Values of 256 KiB
-    must fit. The claim log grows with the rate of runs, and the host sets no limit on all values together.
+    Implement ``get`` and ``swap``. The other methods have defaults. Keys are short ASCII names such as ``lease``; add
+    your own prefix for each election. Never let a key expire. Values of 256 KiB must fit.
 
     Calls can overlap, and each can be cancelled. List the driver's exceptions in ``errors`` to have them reported as
     ``StoreUnavailable``. Their text is logged. The constructor must not do I/O.
@@ -91,10 +90,10 @@ class CasStore(ABC):
     async def swap(self, key: str, old: bytes | None, new: bytes, also: Mapping[str, bytes | None]) -> bool:
         """If ``key`` holds ``old``, store ``new`` and ``also`` in one atomic, durable write, and return True.
 
-        Otherwise change nothing and return False. None means absent in ``old``, and delete in ``also``. ``also`` has
-        at most 50 keys, which need no lock of their own. Raise if the outcome is unknown; do not send the write again.
-        Raise ``StoreFull`` if the store refused the write for its size or for lack of space. A full store should still
-        accept a write whose ``also`` creates no record below ``log/``, so that the leader can renew and trim.
+        Otherwise change nothing and return False. None means absent in ``old``, and delete in ``also``. ``also`` has at
+        most 50 keys, which need no lock of their own. Raise if the outcome is unknown; do not send the write again.
+        Raise ``StoreFull`` if the write does not fit. A full store should still accept a write whose ``also`` creates
+        no record below ``log/``, so that the leader can renew and trim.
         """
 
     async def watch(self, key: str, known: bytes | None, timeout: Seconds) -> bytes | None:

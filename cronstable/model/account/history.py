@@ -26,25 +26,27 @@ class JobHistory:
 
     ``rows``: its runs and skips, in any order. ``parents``: the histories of the parents that must succeed.
     ``active``: ``running``, ``waiting`` or ``retrying``, for each occurrence that has not ended.
-
-    A row always counts. The other fields judge a time of the schedule that has no row. It was due if it is later than
-    ``due_after`` and not later than ``due_until``. It is unknown up to ``complete_after``, and may still start if it is
-    later than ``settled_until``. Otherwise it is not done.
-
-    ``origin``: why nothing is known of the schedule up to ``due_after``. ``problems``: what could not be read.
-
-    ``former``: the job before its last edit, with the same rows. It judges the times up to its ``in_force_until``.
-    Without a later version, a finite ``in_force_until`` says that the job was removed.
+    ``problems``: what could not be read. ``former``: the job before its last edit, with the same rows.
     ``needs_each``: the job or an ancestor has ``onMissed: run-all``, so that no occurrence makes up for another.
-    ``added_at``: when the job was added. ``joined_at``: when it became a step of its chain. 0 stands for unknown.
-    ``repairs_paused_after``: since when it has ``onPaused: repair``. ``paused_after``: when its present pause began.
 
-    ``lost_until``: rows up to this time may have left with a member's store, so a time without one is unknown.
-    ``may_begin_unknown``: the rows may begin with a ``fate-unknown`` skip of the cluster's first seconds.
-
-    The job's calendars have the dates that were in force at each time, from ``dates_known_from`` on. An earlier time
-    without a row is unknown, because a calendar may have excluded it.
+    The other fields are the facts from which ``judge`` decides about a time that has no row. ``due_after``,
+    ``due_until``, ``origin``, ``added_at``, ``joined_at`` and ``in_force_until`` say when the job was due.
+    ``paused_after`` and ``repairs_paused_after`` describe its pauses. ``settled_until`` says which times may still
+    start. ``complete_after``, ``lost_until``, ``may_begin_unknown`` and ``dates_known_from`` say which times are
+    unknown.
     """
+
+    # A row always counts. A time without a row was due if it is later than due_after and not later than due_until. It
+    # is unknown up to complete_after, and may still start if it is later than settled_until. Otherwise it is not done.
+    # origin: why nothing is known of the schedule up to due_after.
+    # former judges the times up to its in_force_until. Without a later version, a finite in_force_until says that the
+    # job was removed.
+    # added_at: when the job was added. joined_at: when it became a step of its chain. 0 stands for unknown.
+    # repairs_paused_after: since when it has `onPaused: repair`. paused_after: when its present pause began.
+    # lost_until: rows up to this time may have left with a member's store, so a time without one is unknown.
+    # may_begin_unknown: the rows may begin with a `fate-unknown` skip of the cluster's first seconds.
+    # The job's calendars have the dates that were in force at each time, from dates_known_from on. An earlier time
+    # without a row is unknown, because a calendar may have excluded it.
 
     job: Job
     rows: Sequence[RunRecord]
@@ -81,10 +83,8 @@ class JobHistory:
         return version
 
     def judge(self, first: EpochSeconds, last: EpochSeconds, cuts: Iterable[EpochSeconds] = ()) -> list[Series]:
-        """Return the occurrences from ``first`` to ``last``, oldest first. Each of the ``cuts`` begins a new series.
-
-        The work grows with the rows and the cuts, and not with the occurrences.
-        """
+        """Return the occurrences from ``first`` to ``last``, oldest first. Each of the ``cuts`` begins a new series."""
+        # The work grows with the rows and the cuts, and not with the occurrences.
         starts = sorted(cuts)
         return join_alike(self._iter_judged(first, last, starts), starts)
 

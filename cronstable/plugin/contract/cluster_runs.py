@@ -50,7 +50,7 @@ class RunLog:
     ``total``: the number of the last line. ``kept``: how many lines the copy has, at most. ``saved``: see
     ``OutputPage``. ``active``: more lines may follow. ``is_complete``: no line is known to be missing.
     ``problem``: why a better copy could not be read. ``hint``: why lines are missing, and which key would keep them.
-    ``started_at``: the Unix time of the run's start, if the log store has told it.
+    ``started_at``: the Unix time of the run's start, if the log store knows it.
     ``gap_hint``: why lines are missing where the numbers jump. ``unfinished``: the lines that an active run is
     redrawing, such as a progress bar. They have no numbers. For a run on this node, they change as it goes on.
     """

@@ -215,7 +215,7 @@ class ResumeJobs:
 
 @dataclass(frozen=True, slots=True)
 class MuteJobs(PauseJobs):
-    """A command to hold back the messages about the failures of jobs until the Unix time ``until``. The jobs run.
+    """A command to suppress the reports about the failures of jobs until the Unix time ``until``. The jobs run.
 
     It selects jobs like ``PauseJobs``, and has the same outcome. It cannot ``protect``.
     """

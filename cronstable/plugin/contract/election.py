@@ -41,7 +41,7 @@ class ElectionContext:
 
 @runtime_checkable
 class Election(Protocol):
-    """A leader election with full control. A backend built on a lease uses ``LeaseBackend`` instead."""
+    """A leader election."""
 
     def view(self) -> ClusterView:
         """Return an immutable snapshot of the cluster. Must not do I/O, wait or raise."""

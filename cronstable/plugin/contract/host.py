@@ -105,7 +105,6 @@ class HostSnapshot:
     ``days``: each job's outcomes on this node in the last 24 hours. Jobs without any are absent.
     ``cluster_configured``: there is a ``cluster`` section. ``election_configured``: that section elects a leader.
     ``cluster``: None without that section, or if the backend failed to start (see ``cluster_error``).
-    ``retries``: pending retries, by job.
     ``late``: the ``sla`` limits that each job exceeded at the latest check.
     ``resources``: the resource usage of sampled active runs, by run id.
     ``queued``: jobs with a run that waits for another to end (``concurrencyPolicy: Queue``).
@@ -165,7 +164,7 @@ class HostSnapshot:
     scopes: Mapping[str, tuple[RuleScope, ...]] = field(default_factory=lambda: MappingProxyType({}))
     """The parents and pools of each job that has an admission rule."""
     waiting: Mapping[str, tuple[WaitingAttempt, ...]] = field(default_factory=lambda: MappingProxyType({}))
-    """The attempts that admission rules hold back on this node, by job, oldest first."""
+    """The attempts that wait for an admission rule on this node, by job, oldest first."""
     pools: Mapping[str, PoolUse] = field(default_factory=lambda: MappingProxyType({}))
     """The use of each pool. Only the leader sees the runs of other nodes."""
     histories: Histories | None = None
@@ -207,7 +206,7 @@ class HostSnapshot:
 
 
 class Host(Protocol):
-    """The interface through which plugins use the daemon. Most plugin factories receive one."""
+    """The interface through which plugins use the daemon."""
 
     @property
     def clock(self) -> Clock: ...
@@ -241,7 +240,7 @@ class Host(Protocol):
     def decisions(self, job: str, limit: int = 100) -> Sequence[DecisionRecord]:
         """Return this node's latest decisions to run, skip or defer ``job``, newest first, without I/O.
 
-        The node keeps 10,000 decisions in memory across all jobs, including removed jobs. A restart clears them.
+        The node keeps a limited number in memory, also of removed jobs. A restart clears them.
         """
 
     async def runs(self, job: str, limit: int = 100) -> Sequence[RunRecord]:
@@ -305,7 +304,7 @@ class FleetReport:
 
 
 class Service(Protocol):
-    """A long-running task inside the daemon, such as the web API."""
+    """A long-running task inside the daemon."""
 
     async def run(self, host: Host, *, task_status: Started) -> None:
         """Serve until cancelled. Call ``task_status.started()`` when ready. Exceptions are logged, not fatal."""

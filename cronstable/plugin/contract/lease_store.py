@@ -10,7 +10,8 @@ from cronstable.model.lease import Appended, Grant, HeldTerm, Holder, Observatio
 class LeaseStore(Protocol):
     """One lease in a shared store. The host controls timing and decides when a holder is dead.
 
-    Each call may be cancelled at its deadline, and may raise only ``StoreUnavailable``.
+    Each call may be cancelled at its deadline, and may raise only ``StoreUnavailable``. That also holds for
+    ``ClaimLog``, ``RebootMarks`` and ``StartKeys``.
     """
 
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
@@ -52,8 +53,8 @@ class SupportsClose(Protocol):
 class ClaimLog(Protocol):
     """A ``LeaseStore`` with a numbered log that only the holder can append to (capability OCCURRENCE_CLAIMS).
 
-    Records are immutable. Numbers are never reused, even after a trim. Calls may raise only ``StoreUnavailable``.
-    Raising it from ``append`` is the same as returning ``Unknown``.
+    Records are immutable. Numbers are never reused, even after a trim.
+    Raising ``StoreUnavailable`` from ``append`` is the same as returning ``Unknown``.
     """
 
     async def append(self, grant: Grant, number: int, record: bytes) -> Appended:
@@ -67,7 +68,7 @@ class ClaimLog(Protocol):
         """Return record ``number``, or None if it does not exist."""
 
     async def span(self) -> Span:
-        """Return the first and last record numbers. They are a hint; only ``append`` is authoritative."""
+        """Return the first and last record numbers."""
 
     async def trim(self, grant: Grant, first: int) -> None:
         """Delete a bounded number of records below ``first``, if the term of ``grant`` is current. Best effort."""
@@ -85,7 +86,8 @@ class ClaimLog(Protocol):
 class Claims(Protocol):
     """The host's access to a claim log, tied to this process's term and serialized with its lease writes.
 
-    No method raises. If the store does not answer, the result is ``Unknown`` or None.
+    It also has ``span``, ``trim``, ``put_entry`` and ``entries`` of ``ClaimLog``. No method takes a grant, and none
+    raises. If the store does not answer, the result is ``Unknown`` or None.
     """
 
     @property
@@ -106,17 +108,10 @@ class Claims(Protocol):
     async def read(self, number: int) -> tuple[bytes | None] | None:
         """Return the result of ``ClaimLog.read`` in a tuple, or None if the store did not answer."""
 
-    async def span(self) -> Span | None:
-        """See ``ClaimLog.span``."""
-
-    async def trim(self, first: int) -> None:
-        """See ``ClaimLog.trim``."""
-
-    async def put_entry(self, entry: bytes) -> None:
-        """See ``ClaimLog.put_entry``; best effort."""
-
-    async def entries(self) -> Sequence[bytes] | None:
-        """See ``ClaimLog.entries``."""
+    async def span(self) -> Span | None: ...
+    async def trim(self, first: int) -> None: ...
+    async def put_entry(self, entry: bytes) -> None: ...
+    async def entries(self) -> Sequence[bytes] | None: ...
 
     def give_back(self, run_ids: Sequence[str]) -> None:
         """Include these run ids in the write that releases the lease, so that the next holder may start them."""
@@ -130,7 +125,7 @@ class Claims(Protocol):
 
 @runtime_checkable
 class HasClaimLog(Protocol):
-    """An ``Election`` whose store may have a claim log."""
+    """An ``Election`` whose property ``claims`` has the ``Claims`` of its store, or None without a claim log."""
 
     @property
     def claims(self) -> Claims | None:
@@ -153,7 +148,7 @@ class StartKeys(Protocol):
     """A ``ClaimLog`` that also keeps the idempotency keys of manual starts, in 16 shards of opaque ASCII text.
 
     Every node reads and writes them, without holding the lease. They must outlive terms and processes. Calls may
-    overlap with any other call, may be cancelled, and may raise only ``StoreUnavailable``.
+    overlap with any other call.
     """
 
     @property

@@ -97,10 +97,9 @@ HealthEvent = Literal[
 class HealthChange:
     """A message that a problem of ``node`` began or ended at Unix time ``at``. ``host`` is the sending machine's name.
 
-    ``event`` is its name in ``notify.events``, such as ``node_silence``. Without that key, ``notify`` gets all.
-    ``reload_failure`` and ``reload_recovery`` can also go to the reporters of jobs.
-    So can a ``job_set_difference`` and its end if they have ``stops_jobs``: they are about jobs that do not run.
-    The name of an end has the suffix ``_recovery``.
+    ``event`` is its name in ``notify.events``, such as ``node_silence``.
+    ``stops_jobs``: a ``job_set_difference`` keeps jobs from running. Such a difference, a ``reload_failure`` and their
+    recoveries can also go to the reporters of jobs.
 
     The ``cause`` of a ``reload_failure`` is ``not-started``, ``partly-usable``, ``also-in-cron`` or
     ``crontab-changed``. It is empty if the node only keeps its old configuration.

@@ -57,15 +57,16 @@ class StartRequest:
 class RunEnd:
     """How a run ended. The job's ``failsWhen`` and ``skipExitCodes`` judge ``exit_code``.
 
-    ``failure`` says in plain words what went wrong, and always fails the run. It must contain no secret.
+    ``failure`` says in plain words what went wrong, and always fails the run.
     ``retry_after`` is the least delay before a retry, as the engine asked for it. ``maximumDelay`` limits it.
     ``lost`` is True if the engine has no result and the failure is only presumed. The host then repeats ``follow`` on
     the same ``Runner`` for a day. The first end that is not lost corrects the history.
     ``duration`` is the engine's measure of a run that has ended by itself, and not through ``cancel``. If it is within
     ``executionTimeout``, the run has not timed out, even if its output took longer to read.
-    ``missing_output`` says why output may be missing. It becomes the log's last line, and does not fail the run.
-    ``interrupted`` is True if the run may have done all, some or none of its work, and ``failure`` says why. The run
-    then alerts like a failure, but is not retried. ``onUnfinishedClaim`` applies to it.
+    ``missing_output`` says why output may be missing. It becomes the log's last line, and searches and alerts mention
+    the gap. It does not fail the run.
+    ``interrupted`` is True if the run may have done all, some or none of its work, and ``failure`` says why. It then
+    counts as an interrupted run, which is not retried.
     ``timed_out`` is True if the engine itself has ended the run at its ``executionTimeout``.
     """
 
@@ -80,17 +81,18 @@ class RunEnd:
 
 
 class StartRefused(Exception):
-    """The run has certainly not started. The text becomes the run's reason, so it must contain no secret."""
+    """The run has certainly not started. The text becomes the run's reason."""
 
 
 class RunnerUnavailable(OSError):
-    """The engine gave no usable answer, so the call may have taken effect. The text must contain no secret."""
+    """The engine gave no usable answer, so the call may have taken effect."""
 
 
 class Runner(Protocol):
     """Starts and follows runs in an engine. The host does timeouts, retries, reports and history.
 
-    A handle is a short text that names a run to any daemon. It is stored, so it must contain no secret.
+    A handle is a short text that names a run to any daemon. The host stores or shows handles, the texts of
+    ``StartRefused`` and ``RunnerUnavailable``, and ``RunEnd.failure``. They must contain no secret.
     Every method may raise ``RunnerUnavailable``. Any other ``OSError`` means the same, but its text is not shown.
     """
 

@@ -75,9 +75,11 @@ class HttpResponse:
 class Http(Protocol):
     """An HTTP client that ignores the environment's proxies and credentials and does not follow redirects.
 
-    Use it instead of importing a library: tests can replace it, and the daemon loads httpx only on first use.
-    Without ``tls``, it uses ``load_system_cas(with_certifi=True)``. ``with_proxy`` gives a client that uses proxies.
+    Use it instead of a library, so that tests can replace it.
+    Without ``tls``, it uses ``load_system_cas(with_certifi=True)``. See also ``with_proxy``.
     """
+
+    # The daemon loads httpx only on first use.
 
     async def request(
         self,
@@ -169,7 +171,7 @@ class ProcessEnd:
 
 
 class Processes(Protocol):
-    """A runner of programs for plugins. It never blocks the event loop or leaves a process behind."""
+    """A runner of programs that never blocks the event loop."""
 
     async def run(
         self, argv: Sequence[str], *, env: Mapping[str, str] = MappingProxyType({}), timeout: Seconds

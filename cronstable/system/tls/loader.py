@@ -31,10 +31,7 @@ def _refuse_passphrase() -> NoReturn:
 
 
 class TlsLoader:
-    """The TLS context for the configured files. ``context`` is None if there are none.
-
-    ``where`` is the configuration section named in messages.
-    """
+    """The TLS context for the configured files. ``where`` is the configuration section that messages name."""
 
     def __init__(self, files: TlsFiles, host: Host, where: str) -> None:
         self._files = files
@@ -48,7 +45,7 @@ class TlsLoader:
 
     @property
     def context(self) -> ssl.SSLContext | None:
-        """The current context, or None before the first load."""
+        """The current context. It is None without files, and before the first load."""
         return self._reloading.value if self._reloading.is_loaded else None
 
     async def get_context(self) -> ssl.SSLContext | None:
@@ -77,7 +74,7 @@ class TlsLoader:
             await self.refresh()
 
     async def refresh(self) -> None:
-        """Reload changed files. If they fail to load, for example while half-written, keep the old context."""
+        """Reload changed files. If they fail to load, keep the old context."""
         await self._reloading.refresh()
 
     def _build_context(self, watch: Callable[[Iterable[str]], object]) -> ssl.SSLContext:
