@@ -175,7 +175,10 @@ def check_replaceable(layout: Layout) -> None:
 def build(environment: Path, requirements: Sequence[str]) -> None:
     run(sys.executable, "-m", "venv", environment, remedy="install Python's venv module, as in python3.15-venv")
     pip = ("-m", "pip", "install", "--quiet", "--disable-pip-version-check")
-    remedy = "pip has failed; check the network, and name an added package in PACKAGES if its source has moved"
+    remedy = (
+        "pip has failed. After a conflict, name in PACKAGES a release of each added package that allows this version.\n"
+        "Otherwise check the network, and name an added package in PACKAGES if its source has moved."
+    )
     run(environment / "bin/python", *pip, *requirements, remedy=remedy)
     # After a power cut, the link must not lead to empty files.
     with suppress(Failure, FileNotFoundError):  # Only Linux has this option.
