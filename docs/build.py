@@ -439,13 +439,12 @@ def _render_routes(match: re.Match[str]) -> str:
     shared = _find_shared_parameters(document["paths"])
     lines = ["| Parameter | Meaning, unless the route gives another |\n|---|---|\n"]
     lines += [f"| `{name}` | {description} |\n" for name, description in shared]
-    lines.append("\n| Route | Purpose | Parameters | Status |\n|---|---|---|---|\n")
+    lines.append("\n| Route | Purpose | Parameters |\n|---|---|---|\n")
     for path, operations in sorted(document["paths"].items()):
         for method, operation in operations.items():
             inputs = "<br>".join(_list_inputs(operation, schemas, shared))
             purpose = operation["summary"] + (" (no token)" if "security" in operation else "")
-            codes = ", ".join(code for code in operation["responses"] if code != "default")
-            lines.append(f"| {method.upper()} `{path}` | {purpose} | {inputs} | {codes} |\n")
+            lines.append(f"| {method.upper()} `{path}` | {purpose} | {inputs} |\n")
     return match[1] + "".join(lines) + match[2]
 
 

@@ -74,7 +74,8 @@ def audit_command(
     cronstable audit 'billing-*' --from 2026-11-01 --to 2026-11-30 --json
 
     \f
-    Without --until, the older occurrences of jobs with `onMissed: run-all` count too.
+    Without --until, the older occurrences of jobs with `onMissed: run-all` count too. What a later run has made up for
+    is only summed up, unless you name its job. It still counts for the exit code.
 
     --to-repair lists each occurrence of such a job that is not done, and each other job that has not recovered. --since
     then only says how far back the history of such a job is read again, and must reach.
