@@ -224,7 +224,7 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.alert_sender.keeper.edits.run,
         parts.lost_group_finder.run,
         parts.unreported_finder.run,
-        parts.held_copier.run,
+        parts.suppressed_copier.run,
         parts.cluster_events.watch_leader,
         parts.counter_store.end_restore,
         parts.job_visitor.resume_waits,
@@ -259,7 +259,7 @@ def _list_flush_steps(parts: Components, added: Phases) -> list[Step]:
         parts.scheduler.finish,
         parts.last_leader.finish,
         parts.counter_store.finish,
-        parts.held_copier.finish,
+        parts.suppressed_copier.finish,
         parts.pause_copier.finish,
         # The features may still write to the state store.
         *added.flush_steps,

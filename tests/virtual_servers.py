@@ -56,9 +56,9 @@ class Database(Server):
         _refill(self.keys, keys)
         if self.backend == "postgres":  # Only this plugin recognises a copy.
             self.copied_lease = keys.get("lease")
-        for name, held in self.contents.leases.items():
-            _refill(held, contents.leases.get(name, {}))
-            contents.leases[name] = held
+        for name, kept in self.contents.leases.items():
+            _refill(kept, contents.leases.get(name, {}))
+            contents.leases[name] = kept
         for name, value in structs.asdict(contents).items():
             setattr(self.contents, name, value)
 

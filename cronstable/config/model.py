@@ -160,7 +160,7 @@ class Config(Struct, frozen=True, dict=True):
         return "\n".join(lines) or None
 
     def explain_unread_calendars(self) -> str | None:
-        """Say which calendars hold their jobs back because a file has never answered, or return None."""
+        """Say which calendars keep their jobs from running because a file has never answered, or return None."""
         names = ", ".join(calendar.name for calendar in self.calendars if calendar.horizon == UNREAD_HORIZON)
         return f"the jobs with the calendar {names} do not run, because {NO_ANSWER}" if names else None
 

@@ -208,7 +208,7 @@ def ends_in_grep(text: str) -> bool:
 
 
 def skips_if_locked(text: str) -> bool:
-    """Return True if the command takes a lock with ``flock``, and gives up if the lock is held."""
+    """Return True if the command takes a lock with ``flock``, and gives up if the lock is taken."""
     return any(_match_start(_FLOCK_WITHOUT_WAIT, words) for words in _list_layers(text, 0))
 
 

@@ -61,7 +61,7 @@ class JobRuns:
         """Return a row that describes a stuck run, if there is one.
 
         A run is stuck if it cannot be ended. The oldest run is also stuck if it lasts far longer than usual, and
-        several later occurrences were held back, are active beside it, or had nothing to do. ``waits`` are the times at
+        several later occurrences were delayed, are active beside it, or had nothing to do. ``waits`` are the times at
         which attempts of the job began to wait for a pool. No clock is read, so all nodes get the same result.
         """
         for node, run in self.running:
@@ -122,7 +122,7 @@ def _make_stuck_row(node: str, run: LiveRun, at: float, detail: str) -> RunRecor
 class Member:
     """A node of the cluster. ``address`` is the URL of its web API, and ``last_contact`` is a Unix time.
 
-    ``waiting``: the attempts that admission rules hold back there, by job, oldest first. ``pools``: the pools that it
+    ``waiting``: the attempts that admission rules delay there, by job, oldest first. ``pools``: the pools that it
     sees in use, without their counters. ``retries``: its pending retries, by job. All three are empty for this node,
     and for a node that is not up.
     ``gives_way``: it cannot run a job, and leads only if no other node can. ``never_leads``: it has ``neverLead``.
@@ -147,7 +147,7 @@ class Member:
 class Cancelled:
     """A node's confirmation that it has signalled ``runs`` runs. ``retry``: it has dropped a waiting retry.
 
-    ``waiting`` counts the dropped attempts that admission rules held back.
+    ``waiting`` counts the dropped attempts that admission rules delayed.
     """
 
     node: str

@@ -12,7 +12,7 @@ JobEvent = Literal["onFailure", "onPermanentFailure", "onSuccess", "onLate"]
 """The name of a job hook, as written in the configuration."""
 FAILURE_EVENTS: Final[tuple[JobEvent, ...]] = ("onFailure", "onPermanentFailure")
 PROBLEM_EVENTS: Final[tuple[JobEvent, ...]] = (*FAILURE_EVENTS, "onLate")
-"""The hooks whose reports a mute holds back, and the outbox keeps until they are delivered."""
+"""The hooks whose reports a mute suppresses, and the outbox keeps until they are delivered."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,7 +56,7 @@ def _find_paused(facts: ClusterFacts, children: _Links, rerun: Sequence[str]) ->
     paused = [name for name in _reach(children, rerun) if name in facts.paused]
     if not paused:
         return {}
-    held = _reach(children, paused)
+    below_pause = _reach(children, paused)
     found = {}
     for job in rerun:
         family = _reach(children, [job])
@@ -64,8 +64,8 @@ def _find_paused(facts: ClusterFacts, children: _Links, rerun: Sequence[str]) ->
         for name in family:
             awaited = set(facts.list_parents(name))
             if name == job:
-                awaited -= set(facts.list_required(job))  # These parents are done, so they hold nothing back.
-            awaits_other_family = any(parent in held and parent not in family for parent in awaited)
+                awaited -= set(facts.list_required(job))  # These parents are done, so they delay nothing.
+            awaits_other_family = any(parent in below_pause and parent not in family for parent in awaited)
             if name in facts.paused or awaits_other_family:
                 stopped.append(name)
         if stopped:

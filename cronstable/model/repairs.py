@@ -252,7 +252,7 @@ class RepairAdvisor:
     def _choose_start(self, history: JobHistory, series: Series) -> _Command:
         """Return the command for the first occurrence of a series.
 
-        A parent that the job did not have then holds back a rerun, but not a manual run. A rerun that finds no row must
+        A parent that the job did not have then delays a rerun, but not a manual run. A rerun that finds no row must
         be forced, and would then also repeat a success. So a manual run is safer, unless children must follow. A manual
         run does not wait for the parents, so those must be done.
         """

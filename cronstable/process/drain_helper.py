@@ -49,10 +49,10 @@ def main(channel: socket.socket) -> None:
             for key, _ in selector.select():
                 if key.fileobj is channel:
                     receive(channel, selector)
-                elif (held_pipe := key.data) is not None:
+                elif (kept_pipe := key.data) is not None:
                     selector.unregister(key.fd)
                     os.close(key.fd)
-                    selector.register(held_pipe, selectors.EVENT_READ)
+                    selector.register(kept_pipe, selectors.EVENT_READ)
                 else:
                     discard(key.fd, selector)
             if len(watched) == 1 and channel in watched:

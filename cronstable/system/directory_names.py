@@ -23,12 +23,12 @@ class DirectoryNames:
 
     def __init__(self) -> None:
         self._descriptors: list[int] = []  # At most one. Two threads can pop from a list without closing it twice.
-        self._held: object = None
+        self._taken: object = None
 
     def take(self, directory: str, names: Sequence[str]) -> bool:
-        """Hold only these names, or return False if another process has one. Blocks, and raises ``OSError``.
+        """Take only these names, or return False if another process has one. Blocks, and raises ``OSError``.
 
-        While the directory is missing, they are held in its nearest parent. A later call moves them.
+        While the directory is missing, they are taken in its nearest parent. A later call moves them.
         """
         # An open directory would keep a share from being unmounted.
         if not hasattr(fcntl, "F_OFD_SETLK") or Mounts().find_share(directory) is not None:
@@ -38,7 +38,7 @@ class DirectoryNames:
         nearest, *parents = filter(os.path.isdir, (path, *path.parents))
         status = nearest.stat()
         wanted = (path, names, status.st_dev, status.st_ino)
-        if wanted == self._held:
+        if wanted == self._taken:
             return True
         self.release()
         descriptor = os.open(nearest, os.O_RDONLY | os.O_DIRECTORY)
@@ -46,21 +46,21 @@ class DirectoryNames:
         offsets = _list_offsets(path.relative_to(nearest), names)
         for offset in offsets:
             fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, offset, 1, 0))
-        if _has_other_lock(descriptor, offsets) or any(_is_held_in(parent, path, names) for parent in parents):
+        if _has_other_lock(descriptor, offsets) or any(_is_taken_in(parent, path, names) for parent in parents):
             self.release()
             return False
-        self._held = wanted
+        self._taken = wanted
         return True
 
     def release(self) -> None:
         """Free the names. This does not block."""
-        self._held = None
+        self._taken = None
         with suppress(IndexError):
             os.close(self._descriptors.pop())
 
 
-def has_held_names(directory: Path) -> bool:
-    """Return True if any process holds a name in the directory. Blocks. Return False if that cannot be found out."""
+def has_taken_names(directory: Path) -> bool:
+    """Return True if a name in the directory is taken. Blocks. Return False if that cannot be found out."""
     with suppress(OSError, AttributeError):  # Only Linux has these locks.
         descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
@@ -83,7 +83,7 @@ def _has_other_lock(descriptor: int, offsets: Sequence[int], length: int = 1) ->
     return False
 
 
-def _is_held_in(parent: Path, path: Path, names: Sequence[str]) -> bool:
+def _is_taken_in(parent: Path, path: Path, names: Sequence[str]) -> bool:
     try:
         descriptor = os.open(parent, os.O_RDONLY | os.O_DIRECTORY)
     except PermissionError:

@@ -19,7 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.config.model import Config, LoadResult, StateConfig
-from cronstable.system.directory_names import has_held_names
+from cronstable.system.directory_names import has_taken_names
 from cronstable.system.node_files import locate_default_store, open_in_place, try_lock
 from cronstable_daemon.lifecycle.identity import hash_variables
 
@@ -145,7 +145,7 @@ class DefaultStore:
             directory.mkdir(0o700, parents=True, exist_ok=True)
             owners = read_owners(state)
             # A daemon with a written `state` has no owner file, but holds names against a second daemon.
-            has_neighbour = not self._has_had_section and has_held_names(directory)
+            has_neighbour = not self._has_had_section and has_taken_names(directory)
             for name in _list_candidates(owners, own, skips_first=has_neighbour):
                 if self._take(directory / f"{name}{_SUFFIX}", owners.get(name), own):
                     break

@@ -307,7 +307,7 @@ class Checker:
             self._report("S5", f"{node.name} started {label} {node.now().boot - deadline:.3f} s after its deadline")
 
     def record_wait(self, job: str, at: EpochSeconds) -> None:
-        """Count an occurrence that an admission rule holds back."""
+        """Count an occurrence that an admission rule delays."""
         self._waited.add((job, at))
         self.counts.waited = len(self._waited)
 

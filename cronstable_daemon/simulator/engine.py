@@ -297,11 +297,11 @@ class FiberLock:
     """A first-come, first-served lock for fibers."""
 
     def __init__(self) -> None:
-        self._held = False
+        self._is_taken = False
         self._queue: deque[Signal] = deque()
 
     def acquire(self) -> Steps[None]:
-        if self._held:
+        if self._is_taken:
             turn = Signal()
             self._queue.append(turn)
             try:
@@ -312,13 +312,13 @@ class FiberLock:
                 else:
                     self.release()
                 raise
-        self._held = True
+        self._is_taken = True
 
     def release(self) -> None:
         if self._queue:
             self._queue.popleft().set()
         else:
-            self._held = False
+            self._is_taken = False
 
 
 def pause(machine: Machine, seconds: float, signal: Signal | None = None) -> Steps[bool]:

@@ -23,7 +23,7 @@ from cronstable_daemon.engine.occurrences.due import BACKWARD_LIMIT, DueOccurren
 from cronstable_daemon.engine.retry.reservations import Reservations
 from cronstable_daemon.engine.retry.rules import sequence as retry
 from cronstable_daemon.engine.retry.rules.sequence import GateAnswer, Relaunch, RetryEvent, RetrySequence
-from cronstable_daemon.engine.runs.launcher import HeldClaim
+from cronstable_daemon.engine.runs.launcher import OwnClaim
 from cronstable_daemon.engine.runs.rules.overlap import (
     REPLACE_GRACE,
     Enqueue,
@@ -209,7 +209,7 @@ class SimScheduler:
 
     # -- the launcher -------------------------------------------------------------------------------------------------
 
-    def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision:
+    def launch(self, attempt: Attempt, decision: Decision, claim: OwnClaim | None) -> Decision:
         """Start a run and return ``decision``, or return a skip if the concurrency policy forbids the run."""
         job = attempt.job
         runs = self._runs.get(job.name, [])
@@ -237,7 +237,7 @@ class SimScheduler:
                 run.cancelled = True
                 run.changed.set()
 
-    def _run(self, run: _ActiveRun, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Steps[None]:
+    def _run(self, run: _ActiveRun, attempt: Attempt, decision: Decision, claim: OwnClaim | None) -> Steps[None]:
         refusal = yield from self._wait_for_others(run)
         if refusal is None:
             yield from pause(self._node, self._draw_spawn_time())
@@ -354,7 +354,7 @@ class SimScheduler:
 
     def _find_due(self, name: str) -> float:
         waiting = self._sequences[name].waiting
-        return math.inf if waiting is None else max(waiting.due, self._reservations.get_hold(name))
+        return math.inf if waiting is None else max(waiting.due, self._reservations.get_earliest_start(name))
 
     def _start_retry(self, name: str, first: RunKey, number: int) -> None:
         job = self._world.jobs[name]

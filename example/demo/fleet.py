@@ -204,10 +204,10 @@ class Fleet:
         """Send a signal to a node's daemon, but not to its jobs."""
         if node.process is None:
             return
-        with ExitStack() as held:
+        with ExitStack() as stack:
             # A leader that freezes inside the filesystem lease's mutex blocks the takeover, so avoid that moment.
             for mutex in self.directory.glob("**/leases/*.lock") if number is signal.SIGSTOP else ():
-                fcntl.flock(held.enter_context(mutex.open()), fcntl.LOCK_EX)
+                fcntl.flock(stack.enter_context(mutex.open()), fcntl.LOCK_EX)
             node.process.send_signal(number)  # does nothing once the process was waited for
         if number is signal.SIGKILL:
             node.process.wait()

@@ -54,7 +54,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job_name }} is stuck"
-          description: A run holds back later ones, or has outlived its timeout. Try `cronstable cancel JOB`.
+          description: A run blocks later ones, or has outlived its timeout. Try `cronstable cancel JOB`.
       - alert: CronstableStateStoreDown
         expr: cronstable_state_available == 0
         for: 2m

@@ -51,8 +51,8 @@ def describe(name, value):
     # A subclass must define the abstract members. A class must have all members of a protocol to pass ``isinstance``.
     is_checked = getattr(value, "_is_protocol", False) and value._is_runtime_protocol
     for member in _list_members(value):
-        held = inspect.getattr_static(value, member, None)
-        is_method = inspect.isfunction(held) or isinstance(held, classmethod | staticmethod)
+        attribute = inspect.getattr_static(value, member, None)
+        is_method = inspect.isfunction(attribute) or isinstance(attribute, classmethod | staticmethod)
         text = _describe_call(getattr(value, member)) if is_method else "value"
         is_required = is_checked or member in getattr(value, "__abstractmethods__", ())
         found.setdefault(f"{name}.{member}", "required " * is_required + text)

@@ -19,7 +19,7 @@ MANY = """(entry, count) => {
     window.fetch = (url, options) =>
         new URL(url).pathname === "/jobs" ? Promise.resolve(new Response(JSON.stringify(list))) : ask(url, options);
 }"""
-HOLD_LOGS = """(path) => {
+DELAY_LOGS = """(path) => {
     const [ask, released] = [window.fetch, new Promise((resolve) => (window.releaseLogs = resolve))];
     window.fetch = (url, options) =>
         new URL(url).pathname.includes(path) ? released.then(() => ask(url, options)) : ask(url, options);
@@ -61,22 +61,22 @@ def test_tabs_and_filters_with_nothing_in_them_are_hidden(node: Any, open_page: 
 
 def test_the_empty_state_is_not_shown_while_jobs_load(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
-    held: list[Route] = []
+    delayed: list[Route] = []
     holds = True
 
-    def hold(route: Route) -> None:
+    def delay(route: Route) -> None:
         if holds:
-            held.append(route)
+            delayed.append(route)
         else:
             route.continue_()
 
-    page.route(lambda url: urlsplit(url).path == "/jobs", hold)
+    page.route(lambda url: urlsplit(url).path == "/jobs", delay)
     page.goto(node.url)
     expect(page.locator("#node")).not_to_have_text("")
     expect(page.get_by_text("Loading…")).to_be_visible()
     expect(page.get_by_text("This node has no jobs yet.")).to_have_count(0)
     holds = False
-    for route in held:
+    for route in delayed:
         route.continue_()
     expect(row(page, "a")).to_be_visible()
 
@@ -308,7 +308,7 @@ def test_a_group_has_its_error_once_and_is_copied_as_markdown(daemons: Any, open
     node.wait_until_ready()
     page = open_page(f"{node.url}#/incidents", permissions=["clipboard-read", "clipboard-write"])
     expect(page.get_by_text("Nothing to repair.")).to_be_visible()
-    page.evaluate(HOLD_LOGS, "/logs")
+    page.evaluate(DELAY_LOGS, "/logs")
     page.get_by_role("link", name="Jobs").click()
     for name in ("one|two", "bad", "good"):
         row(page, name).get_by_role("button", name="Run").click()
@@ -349,7 +349,7 @@ def test_a_group_is_complete_before_its_button_appears_and_then_stays(daemons: A
     for name in ("c", "b", "a"):  # The newest failure is read first.
         node.run(name)
     page = open_page("about:blank")
-    page.add_init_script(f"({HOLD_LOGS})('/c/logs')")
+    page.add_init_script(f"({DELAY_LOGS})('/c/logs')")
     page.goto(f"{node.url}#/incidents")
     heading, rerun = page.locator(".group h2"), page.get_by_role("button", name="Rerun these")
     expect(heading).to_have_text("2 jobs failed: exit 3")

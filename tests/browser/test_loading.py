@@ -8,15 +8,15 @@ from playwright.sync_api import Page, Route, expect
 from tests.browser.conftest import match_path
 
 
-class HeldRequests:
+class DelayedRequests:
     """Holds a page's requests for one path until the test releases them."""
 
     def __init__(self, page: Page, path: str) -> None:
         self.routes: list[Route] = []
         self.open = False
-        page.route(match_path(path), self._held)
+        page.route(match_path(path), self._delay)
 
-    def _held(self, route: Route) -> None:
+    def _delay(self, route: Route) -> None:
         if self.open:
             route.continue_()
         else:
@@ -33,12 +33,12 @@ class HeldRequests:
 
 def test_the_address_of_the_fleet_says_how_to_share_the_job_status(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
-    held = HeldRequests(page, "cluster")
+    delayed = DelayedRequests(page, "cluster")
     page.goto(f"{node.url}#/fleet")
     view = page.get_by_role("region", name="Cluster")
     expect(view).to_contain_text("set cluster.observability")
     expect(view).not_to_contain_text("runs alone")
-    held.let_go()
+    delayed.let_go()
     expect(view).to_contain_text("This node runs alone")
 
 
@@ -112,7 +112,7 @@ def test_reason_texts_are_retried_until_they_load(
     mock_response(page, "jobs/a/runs", {**real, "runs": [row]})
     lost = True
     page.route("**/reasons.json", lambda route: route.abort() if lost else route.continue_())
-    HeldRequests(page, "jobs").open = jobs_arrive
+    DelayedRequests(page, "jobs").open = jobs_arrive
     page.goto(f"{node.url}#/jobs/job/a/history")
     runs = page.get_by_role("region", name="Runs")
     expect(runs).to_contain_text("the explanation is still loading")

@@ -302,7 +302,7 @@ def test_the_list_of_runs_is_filtered_by_pattern_outcome_and_time(nights, open_p
     expect(page.get_by_text("No matching jobs.")).to_be_visible()
 
 
-HELD_JOBS = """
+DELAYED_JOBS = """
     const [ask, wait] = [window.fetch, window.setTimeout];
     const released = new Promise((resolve) => (window.release = resolve));
     window.fetch = async (url, options) => {
@@ -316,7 +316,7 @@ HELD_JOBS = """
 
 def test_a_filter_that_is_being_typed_outlasts_the_arrival_of_the_jobs(nights, open_page):
     page = open_page("about:blank")
-    page.add_init_script(HELD_JOBS)
+    page.add_init_script(DELAYED_JOBS)
     page.goto(f"{nights.follower.url}#/runs")
     page.get_by_label("Job", exact=True).fill("seen-invoice")
     page.evaluate("window.release()")

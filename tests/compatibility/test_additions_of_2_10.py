@@ -76,7 +76,7 @@ async def test_a_server_does_not_join_twice(capsys):
 
 
 @virtual
-async def test_the_held_alert_and_the_held_hook_are_sent_once_when_their_mutes_end():
+async def test_the_suppressed_alert_and_hook_are_sent_once_when_their_mutes_end():
     async with continue_story("mutes").running() as fleet:
         node = await fleet.start("a")
         await fleet.wait_until(175)

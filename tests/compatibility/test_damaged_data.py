@@ -118,7 +118,7 @@ def use_lease_file(data):
 def use_etcd_keys(data):
     key = wire.KeyValue(value=data)
     etcd_record.decode_nonce(data)
-    return [etcd_record.Snapshot(1, held, held, key).to_observation(15) for held in (key, None)]
+    return [etcd_record.Snapshot(1, each, each, key).to_observation(15) for each in (key, None)]
 
 
 def use_kubernetes_lease(data):

@@ -131,8 +131,8 @@ async def expect_free_slot(node, released):
 
 
 async def expect_ended_hold(node, released):
-    """A manual run held the retry, and has died with its daemon."""
-    await until(lambda: list_starts(node.fleet, "repaired"), within=60, every=0.1, what="the retry that was held")
+    """A manual run delayed the retry, and has died with its daemon."""
+    await until(lambda: list_starts(node.fleet, "repaired"), within=60, every=0.1, what="the retry that was delayed")
     assert [(start.at, start.attempt) for start in list_starts(node.fleet, "repaired")] == [(released["due"], 1)]
 
 

@@ -16,13 +16,13 @@ FORKS = """\
 import os, sys, time
 
 mode, notes = sys.argv[1:]
-held = [b"x" * 60 * 2**20] if mode == "share" else []
+blocks = [b"x" * 60 * 2**20] if mode == "share" else []
 for number in range(4):
     if os.fork() == 0:
         if number == 0:
             os.setsid()
         for _ in range(0 if mode == "share" else 40):
-            held.append(b"x" * 2**20)
+            blocks.append(b"x" * 2**20)
             with open(notes, "a") as file:
                 print(os.getpid(), file=file)
             time.sleep(0.1)

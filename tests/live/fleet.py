@@ -90,9 +90,9 @@ class Node:
     def freeze(self) -> None:
         """Send SIGSTOP while the daemon is outside the filesystem lease's mutex, which would block any takeover."""
         path = yaml.safe_load(self.config.read_text())["cluster"].get("filesystem", {}).get("path")
-        with ExitStack() as held:
+        with ExitStack() as stack:
             for mutex in Path(path).glob("**/leases/*.lock") if path else ():
-                fcntl.flock(held.enter_context(mutex.open()), fcntl.LOCK_EX)
+                fcntl.flock(stack.enter_context(mutex.open()), fcntl.LOCK_EX)
             self.send(signal.SIGSTOP)
             wait_until(self._is_frozen, 30, f"{self.name} to freeze")
 

@@ -47,7 +47,7 @@ async def _restore_line_ends(lines: AsyncIterator[bytes]) -> AsyncIterator[bytes
 
 
 class _MaskingDecoder:
-    """Decodes pieces and holds back an incomplete line, because it may end within a secret."""
+    """Decodes pieces and buffers an incomplete line, because it may end within a secret."""
 
     def __init__(self, codec: str, secrets: Iterable[str]) -> None:
         self._decoder = codecs.getincrementaldecoder(codec)("replace")

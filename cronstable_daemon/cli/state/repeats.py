@@ -14,7 +14,7 @@ async def advise_on_repeats(items: Sequence[Item], jobs: str) -> str:
     """Return what a person must know before the first start. ``jobs`` names the jobs that have been due."""
     if await copy_mark.needs_mark(items):
         return (
-            f"note: the backup is from a running cluster, so its next leader holds back the occurrences of {jobs} "
+            f"note: the backup is from a running cluster, so its next leader does not start the occurrences of {jobs} "
             "that may have run since; after the start, check `cronstable audit --to-repair`"
         )
     if copy_mark.has_leader(items):

@@ -29,7 +29,7 @@ from cronstable_daemon.engine.claims.client import NOT_NOW, ClaimLogClient
 from cronstable_daemon.engine.claims.launch import RunStarter
 from cronstable_daemon.engine.claims.open_gaps import OpenGaps
 from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.runs.launcher import HeldClaim
+from cronstable_daemon.engine.runs.launcher import OwnClaim
 
 STORE_CHECK_INTERVAL: Final = 2
 """Every so many seconds, an attempt whose wait is stored looks whether the state store is back."""
@@ -55,7 +55,7 @@ class AdmissionController(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         self.statuses = ParentStatusTracker(self._claims.results)
-        self.queue = AdmissionQueue(self.statuses, self._find_hold, self._report_error, self._daemon.names)
+        self.queue = AdmissionQueue(self.statuses, self._find_host_wait, self._report_error, self._daemon.names)
         self.logged = LoggedWaits(queue=self.queue, statuses=self.statuses, claims=self._claims, daemon=self._daemon)
         self.left_waiting: dict[ActiveAttempt, str] = {}
         """Why each attempt waited that the stop has taken out of the queue."""
@@ -79,7 +79,7 @@ class AdmissionController(RunObserver):
         """Return True if a rule applies to the job."""
         return job in self.queue.rules.by_job
 
-    def may_hold(self, job: Job) -> bool:
+    def may_delay(self, job: Job) -> bool:
         """Return True if an occurrence of the job may have to wait: for a rule, its active run or a pause."""
         is_queued = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE
         return is_queued or self.covers(job.name) or self.is_paused(job)
@@ -93,7 +93,7 @@ class AdmissionController(RunObserver):
             may_wait = bool(self.queue.list_ahead(_describe_request(attempt), is_local=self._is_local(attempt)))
         elif attempt.can_wait:
             takes_turn = attempt.cause is Cause.RERUN and job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW
-            may_wait = takes_turn or self.may_hold(job) or self._stored.get(_identify(attempt)) is not None
+            may_wait = takes_turn or self.may_delay(job) or self._stored.get(_identify(attempt)) is not None
         else:
             return False
         return may_wait or (self.queue.elsewhere.may_run(job) and not self.logged.needs_log(attempt))
@@ -102,7 +102,7 @@ class AdmissionController(RunObserver):
         """Return True if the job is paused now."""
         return self._daemon.find_pause_end(job) is not None
 
-    def _find_hold(self, waiter: Waiter) -> Admission | None:
+    def _find_host_wait(self, waiter: Waiter) -> Admission | None:
         """Return a wait if the job is paused, or if the attempt's stored wait cannot be deleted now."""
         if (until := self._daemon.find_pause_end(waiter.request.job)) is not None:
             return Admission.wait(Reason.PAUSED.clause, ask_at=until)
@@ -205,20 +205,20 @@ class AdmissionController(RunObserver):
         if not self.covers(attempt.job.name):
             return None
         self.update()
-        held = self.logged.held
+        permitted = self.logged.permitted
         request = _describe_request(attempt)
         now = self._claims.wall
         # The permit that this very run already holds must not count against it.
-        self.hold({run: each for run, each in held.items() if run != attempt.run_id})
+        self.set_permitted({run: each for run, each in permitted.items() if run != attempt.run_id})
         is_local = self._is_local(attempt) and not is_elsewhere
         refusal = self.queue.ask_now(request, is_local=is_local, is_elsewhere=is_elsewhere, now=now)
-        self.hold(held)
+        self.set_permitted(permitted)
         return refusal
 
-    def hold(self, runs: Mapping[str, ActiveAttempt]) -> None:
+    def set_permitted(self, runs: Mapping[str, ActiveAttempt]) -> None:
         """Replace the manual runs for which other nodes hold a permit, by run id."""
-        if runs != self.logged.held:
-            self.logged.held = runs
+        if runs != self.logged.permitted:
+            self.logged.permitted = runs
             self.logged.follow()
             self._woken.set()
 
@@ -464,7 +464,7 @@ class AdmittingLauncher:
         self._admissions = admissions
         self._launcher = launcher
 
-    def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision:
+    def launch(self, attempt: Attempt, decision: Decision, claim: OwnClaim | None) -> Decision:
         if claim is not None:
             return self._launcher.launch(attempt, decision, claim)
         return self._admissions.admit(attempt, decision, partial(self._launcher.launch, claim=None))

@@ -33,12 +33,12 @@ class LoggedWaits:
         self._statuses = statuses
         self._claims = claims
         self._daemon = daemon
-        self.held: Mapping[str, ActiveAttempt] = {}
+        self.permitted: Mapping[str, ActiveAttempt] = {}
         """The manual runs for which other nodes hold a permit, by run id."""
         self._log: AdmissionLog | None = None  # of the term that is followed
         self._own: dict[ActiveAttempt, None] = {}  # the attempts in the queue that stand for the waits of `_log`
         self._bound: dict[ActiveAttempt, Waiter] = {}  # other attempts that were decided by this term's log
-        self._leaving: dict[str, ActiveAttempt] = {}  # no longer in `held`, but maybe in a note that is not read yet
+        self._leaving: dict[str, ActiveAttempt] = {}  # no longer permitted, but maybe in a note that is not read yet
         self._trimmed_below = 0  # at the last check for waits that the log has lost
         self._prune_at = 0  # the size of `_bound` at which those that have left the queue are dropped
 
@@ -110,7 +110,10 @@ class LoggedWaits:
                 self._skip(Start(key.job, key.scheduled_at or 0), Decision(Verdict.SKIP, Reason.DISABLED))
 
     def keep_counting(self, runs: Mapping[str, ActiveAttempt]) -> None:
-        """Count runs that have left ``held`` until the notes are read again. A stopping node lists them only there."""
+        """Count runs that have left ``permitted`` until the notes are read again.
+
+        A stopping node lists them only in those notes.
+        """
         if runs and (log := self._claims.admission_log) is not None:
             self._leaving.update(runs)
             log.read_notes_again(self._claims.boot)
@@ -138,7 +141,7 @@ class LoggedWaits:
         def is_paused(job: str) -> bool:
             return job in log.jobs and self._daemon.find_pause_end(log.jobs[job]) is not None
 
-        active = log.list_active({**self._leaving, **self.held}, self._claims.boot, is_paused)
+        active = log.list_active({**self._leaving, **self.permitted}, self._claims.boot, is_paused)
         self._set_logged(*active)
         for start in log.waits.take_done():
             if (key := ActiveAttempt(start.job, start.at, start.attempt)) in self._own:

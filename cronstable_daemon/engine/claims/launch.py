@@ -15,7 +15,7 @@ from cronstable_daemon.engine.claims.handover import LocalRuns
 from cronstable_daemon.engine.claims.rules.pending import LAUNCH_BATCH_SIZE, LAUNCH_TIMEOUT, explain_launch, is_retry
 from cronstable_daemon.engine.claims.rules.session import STORE_RETRY_DELAY, Session
 from cronstable_daemon.engine.claims.rules.types import Claim
-from cronstable_daemon.engine.runs.launcher import HeldClaim
+from cronstable_daemon.engine.runs.launcher import OwnClaim
 
 
 class JobGate(Protocol):
@@ -29,7 +29,7 @@ class JobGate(Protocol):
 class RunStarter(Protocol):
     """Starts the run of an attempt. In the daemon, this is an ``AdmittingLauncher``, which wraps the ``Launcher``."""
 
-    def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision: ...
+    def launch(self, attempt: Attempt, decision: Decision, claim: OwnClaim | None) -> Decision: ...
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -50,7 +50,7 @@ class ClaimLauncher:
         """Launch the claims in order, in batches. Each run checks the lease deadline again before its spawn."""
         pending = self._pending
         if len(claims) > LAUNCH_BATCH_SIZE:
-            self._active.ends.hold(self)
+            self._active.ends.defer(self)
         for batch in pending.split_into_batches(claims):
             for claim in batch:
                 self._launch(session, claim)
@@ -78,8 +78,8 @@ class ClaimLauncher:
             if not is_retry(claim.start) and (missed := pending.withdraw(claim.start)) is not None:
                 missed.finish(Decision(Verdict.SKIP, Reason.DISABLED))
             return
-        held = _HeldClaim(claim, session, self._claims, self._progress, self._clock)
-        decision = self._launcher.launch(attempt, explain_launch(claim), held)
+        own = _OwnClaim(claim, session, self._claims, self._progress, self._clock)
+        decision = self._launcher.launch(attempt, explain_launch(claim), own)
         refusal = None if decision.verdict is Verdict.RUN else decision
         pending.record_launch(session, claim, refusal, self._active.is_waiting(name, claim.run_id), self._clock.now())
 
@@ -100,8 +100,8 @@ class ClaimLauncher:
 
 
 @define(eq=False, repr=False)
-class _HeldClaim:
-    """Implements the launcher's ``HeldClaim``."""
+class _OwnClaim:
+    """Implements the launcher's ``OwnClaim``."""
 
     _claim: Claim
     _session: Session
@@ -122,8 +122,8 @@ class _HeldClaim:
         return decision
 
     def refuse(self, refusal: Decision) -> Decision:
-        is_held = any(claim.run_id == self._claim.run_id for claim in self._session.state.pending)
-        return refusal if is_held else NOT_NOW
+        is_own = any(claim.run_id == self._claim.run_id for claim in self._session.state.pending)
+        return refusal if is_own else NOT_NOW
 
     def release(self, refusal: Decision | None) -> bool:
         """Handle the end of a launch. Return False if its attempt keeps waiting for the claim."""

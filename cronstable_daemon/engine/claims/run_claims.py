@@ -56,16 +56,16 @@ class RunClaims(RunObserver):
         if session is not None and self._tracker.compute_flush_time(session.state) < due:
             self._claims.wake()
 
-    def hold_end(self, run_id: str) -> bool:
-        """Keep an end that is not logged yet out of the log, until ``release_end``. Return True if it is held."""
-        is_held = self._tracker.hold(run_id)
-        if self._tracker.holds_all:
+    def postpone_end(self, run_id: str) -> bool:
+        """Keep an unlogged end out of the log, until ``release_end``. Return True if it is postponed."""
+        is_postponed = self._tracker.postpone(run_id)
+        if self._tracker.has_only_postponed:
             # The driver may be about to log the last starts on their own.
             self._claims.wake()
-        return is_held
+        return is_postponed
 
     def release_end(self, run_id: str, *, is_urgent: bool) -> None:
-        """Let a held end be logged. An urgent one does not wait for others."""
+        """Let a postponed end be logged. An urgent one does not wait for others."""
         self._tracker.release(run_id, is_urgent=is_urgent)
         self._claims.wake()
 

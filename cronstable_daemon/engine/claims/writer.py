@@ -94,7 +94,7 @@ class ClaimWriter:
         self._pending = self._claims.pending
         self._clock_read_at: Instant | None = None
         self._behind_at: Instant | None = None  # when this node stood down because of its clock
-        self._held: frozenset[str] = frozenset()
+        self._awaiting_takeover: frozenset[str] = frozenset()
 
     # -- a round ------------------------------------------------------------------------------------------------------
 
@@ -141,7 +141,7 @@ class ClaimWriter:
                 return True
             if session.durable and self._claims.open_log is None:
                 return False
-            self._held = self._take_over()
+            self._awaiting_takeover = self._take_over()
             self._check_abandoned(session)
             self._launch.launch_covered(session)
         elif session.is_opening and (problem := session.health.record_opening(self._claims.boot)) is not None:
@@ -149,7 +149,7 @@ class ClaimWriter:
         now = self._clock.now()
         # This also precedes the record that opens a term, so a new leader knows the pauses before its first start.
         pauses = self._sync_pauses(session)
-        facts = LocalFacts(self._active.is_active, self._is_paused, self._held, self._admissions)
+        facts = LocalFacts(self._active.is_active, self._is_paused, self._awaiting_takeover, self._admissions)
         wants = self._pending.plan_append(session, facts, now)
         if pauses:
             wants = replace(wants, metadata={**wants.metadata, **pauses})

@@ -108,8 +108,8 @@ class Gate:
         at = attempt.scheduled_at
         due_at = at if attempt.cause is Cause.DUE else None
         decision = self.check_ownership(attempt.job, due_at)
-        if self._is_held_by_pause(attempt, decision):
-            # The admission queue holds it until the pause ends.
+        if self._is_delayed_by_pause(attempt, decision):
+            # The admission queue keeps it until the pause ends.
             decision = self.check_leadership(attempt.job, due_at)
         if decision.verdict is Verdict.RUN and attempt.cause is Cause.MISSED and at is not None:
             return Decision(Verdict.RUN, Reason.CATCH_UP, MappingProxyType({"late_by": self._clock.now().wall - at}))
@@ -164,13 +164,13 @@ class Gate:
             decision = make_final(decision)
         decision = self._review(attempt, decision)
         waits_for_next_daemon = decision is _STOPPING and attempt.can_wait
-        if waits_for_next_daemon or self._is_held_by_pause(attempt, decision):
+        if waits_for_next_daemon or self._is_delayed_by_pause(attempt, decision):
             return replace(decision, verdict=Verdict.DEFER)
         if decision.verdict is not Verdict.RUN or has_replaced:
             return decision
         return self.check_conditions(attempt) or decision
 
-    def _is_held_by_pause(self, attempt: Attempt, decision: Decision) -> bool:
+    def _is_delayed_by_pause(self, attempt: Attempt, decision: Decision) -> bool:
         """Return True if ``decision`` is a pause that does not skip the attempt, because it was due before."""
         if decision.reason is not Reason.PAUSED or not attempt.can_wait:
             return False

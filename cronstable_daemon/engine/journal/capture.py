@@ -12,7 +12,7 @@ from cronstable.model.runs import Line, RunKey
 SAVED_CHARACTERS = 1 << 20
 """The most characters saved per stream of a run."""
 CONTEXT_BYTES = 16 << 10
-"""How much of a long line is held before the cut, so that the mask sees the whole of a secret that the cut divides."""
+"""How much of a long line is buffered before the cut, so that the mask sees all of a secret that the cut divides."""
 _ENDING = re.compile(rb"([\r\n])")
 
 

@@ -22,18 +22,18 @@ class _WaitingEnds(Struct):
 
 
 class DeferredEnds:
-    """Runs callbacks at once, or queues them per job while on hold. Several holders may overlap."""
+    """Runs callbacks at once, or queues them per job between ``defer`` and ``release``. Callers may overlap."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._holders: set[object] = set()
+        self._callers: set[object] = set()
         self._waiting: OrderedDict[str, _WaitingEnds] = OrderedDict()
         self._queued: anyio.Event | None = None
         self._released: anyio.Event | None = None
 
     def submit(self, job: str, work: Callable[[], None]) -> None:
-        """Call ``work`` now. While on hold, call it when the hold ends, but within ``MAX_DELAY``."""
-        if not self._holders:
+        """Call ``work`` now. After ``defer``, call it at the last ``release``, but within ``MAX_DELAY``."""
+        if not self._callers:
             work()
             return
         waiting = self._waiting.setdefault(job, _WaitingEnds(self._clock.now().boot, []))
@@ -45,23 +45,23 @@ class DeferredEnds:
         """Return the number of queued callbacks of a job."""
         return len(self._waiting[job].callbacks) if job in self._waiting else 0
 
-    def hold(self, holder: object) -> None:
-        """Queue callbacks from now on. The holder must call ``release``, also after an error."""
-        self._holders.add(holder)
+    def defer(self, caller: object) -> None:
+        """Queue callbacks from now on. The caller must call ``release``, also after an error."""
+        self._callers.add(caller)
         self._flush_overdue()
 
-    def release(self, holder: object) -> None:
-        """End a hold. The last holder's release runs all queued callbacks."""
-        self._holders.discard(holder)
-        if not self._holders:
+    def release(self, caller: object) -> None:
+        """Undo ``defer``. The last caller's release runs all queued callbacks."""
+        self._callers.discard(caller)
+        if not self._callers:
             if self._released is not None:
                 self._released.set()
             self._released = None
             self.flush_all()
 
     async def wait_for_release(self) -> None:
-        """Let other bookkeeping wait for the end of a hold, for at most ``MAX_DELAY``."""
-        if self._holders:
+        """Let other bookkeeping wait for the last ``release``, for at most ``MAX_DELAY``."""
+        if self._callers:
             self._released = self._released or anyio.Event()
             with anyio.move_on_after(MAX_DELAY):
                 await self._released.wait()

@@ -34,8 +34,8 @@ def has_checkpoint(job: Job) -> bool:
     return job.options.on_missed is not OnMissed.SKIP and job.schedule.timed
 
 
-class _Held(NamedTuple):
-    """A checkpoint, and the definition of the job for which this node holds it."""
+class _Adopted(NamedTuple):
+    """A checkpoint, and the definition of the job for which this node has adopted it."""
 
     job: Job
     checkpoint: Checkpoint
@@ -43,9 +43,9 @@ class _Held(NamedTuple):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class CheckpointStore(RunObserver):
-    """The checkpoints that this node holds. Each advances to its job's last decided occurrence.
+    """The checkpoints that this node has adopted. Each advances to its job's last decided occurrence.
 
-    A node *holds* a checkpoint from ``adopt`` until ``release``, and advances it only then. At other times, the
+    A checkpoint is *adopted* from ``adopt`` until ``release``, and advances only then. At other times, the
     checkpoint is unread or may belong to another node. Without a state store, checkpoints stay in memory.
     """
 
@@ -57,16 +57,16 @@ class CheckpointStore(RunObserver):
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
-        self._held: dict[str, _Held] = {}
+        self._adopted: dict[str, _Adopted] = {}
         self._adopting: str | None = None  # the job whose writes wait for the end of `adopt`
         self.unwritten: dict[str, EpochSeconds] = {}
-        """By job, the last occurrence that this node has started while it did not hold the checkpoint."""
+        """By job, the last occurrence that this node has started while the checkpoint was not adopted."""
         self.backlog: dict[str, tuple[EpochSeconds, ...]] = {}
         """The occurrences that this node has to catch up, by job, oldest first."""
 
-    def is_held(self, name: str) -> bool:
+    def is_adopted(self, name: str) -> bool:
         """Return True if this node has adopted the job's checkpoint, and has not released it."""
-        return name in self._held
+        return name in self._adopted
 
     def is_lost(self, job: Job, lost_streams: Collection[str]) -> bool:
         """Return True if the checkpoint that the next daemon reads may lack the job's last start."""
@@ -74,8 +74,8 @@ class CheckpointStore(RunObserver):
 
     async def read(self, job: Job) -> Checkpoint | None:
         """Return the job's checkpoint or ``NO_CHECKPOINT``. Return None if the store did not answer."""
-        if (held := self._held.get(job.name)) is not None:
-            return held.checkpoint
+        if (adopted := self._adopted.get(job.name)) is not None:
+            return adopted.checkpoint
         return await self._read_stored(job) if self._state.configured and has_checkpoint(job) else NO_CHECKPOINT
 
     async def _read_stored(self, job: Job) -> Checkpoint | None:
@@ -92,7 +92,7 @@ class CheckpointStore(RunObserver):
 
     @contextmanager
     def adopt(self, job: Job, found: Checkpoint, through: EpochSeconds) -> Iterator[None]:
-        """Hold the checkpoint that ``read`` has ``found``, and advance it to at least ``through``.
+        """Take over the checkpoint that ``read`` has ``found``, and advance it to at least ``through``.
 
         The body of the ``with`` statement may add to the backlog, and must not await. All changes are written together
         at its end.
@@ -111,14 +111,14 @@ class CheckpointStore(RunObserver):
             yield
         finally:
             self._adopting = None
-            held = self._held[job.name].checkpoint
-            is_ahead = stored is None or has_occurrence(job.schedule, TimeRange(stored, held.through))
-            if is_ahead or (held.gap, held.backlog) != (found.gap, found.backlog):
-                self._set(job, held)
+            adopted = self._adopted[job.name].checkpoint
+            is_ahead = stored is None or has_occurrence(job.schedule, TimeRange(stored, adopted.through))
+            if is_ahead or (adopted.gap, adopted.backlog) != (found.gap, found.backlog):
+                self._set(job, adopted)
 
     def release(self, name: str) -> None:
-        """Stop holding a checkpoint, because another node may own the job."""
-        self._held.pop(name, None)
+        """Give up a checkpoint, because another node may own the job."""
+        self._adopted.pop(name, None)
         self.backlog.pop(name, None)
 
     def load(self) -> None:
@@ -126,18 +126,18 @@ class CheckpointStore(RunObserver):
 
         An edited job keeps the times of its backlog that the new schedule has too.
         """
-        for name, (old, checkpoint) in list(self._held.items()):
+        for name, (old, checkpoint) in list(self._adopted.items()):
             job = self._gate.jobs.get(name)
             now = int(self._clock.now().wall)
             is_kept = job and has_checkpoint(job) and job.options.enabled == old.options.enabled
             if job and is_kept and self._list_streams(job) == self._list_streams(old):
-                self._held[name] = _Held(job, checkpoint)
+                self._adopted[name] = _Adopted(job, checkpoint)
                 due = checkpoint.list_due(job)
                 if not job.schedule.is_written_like(old.schedule):
                     self._set(job, Checkpoint(identify_schedule(job), max(checkpoint.through, now), backlog=due))
                 elif job.schedule.calendars != old.schedule.calendars and self._may_write(job):
                     self._set(job, replace(checkpoint, backlog=due))
-                    self._pass_excluded(job, old.schedule, self._held[name].checkpoint)
+                    self._pass_excluded(job, old.schedule, self._adopted[name].checkpoint)
                 self.record_dropped(old, (at for at in checkpoint.backlog if at not in self.backlog.get(name, ())))
                 continue
             self.release(name)
@@ -146,7 +146,7 @@ class CheckpointStore(RunObserver):
 
     def stop(self) -> None:
         """At the stop, advance over the times that calendars have excluded. The next daemon may have other dates."""
-        for job, checkpoint in list(self._held.values()):
+        for job, checkpoint in list(self._adopted.values()):
             if job.schedule.calendars and not (self._scopes.is_cluster_wide(job) and self._gate.has_moved(job)):
                 self._pass_excluded(job, job.schedule, checkpoint)
 
@@ -160,16 +160,16 @@ class CheckpointStore(RunObserver):
 
     def backdate(self, job: Job, added_at: EpochSeconds) -> None:
         """Move the checkpoint back to ``added_at``, the real load time of a job added while the clock was ahead."""
-        if (held := self._held.get(job.name)) is not None and not self._scopes.is_cluster_wide(job):
-            self._set(job, replace(held.checkpoint, through=min(held.checkpoint.through, added_at)))
+        if (adopted := self._adopted.get(job.name)) is not None and not self._scopes.is_cluster_wide(job):
+            self._set(job, replace(adopted.checkpoint, through=min(adopted.checkpoint.through, added_at)))
 
     def forget_early_load(self, job: Job, added_at: EpochSeconds) -> None:
         """Move a checkpoint back to now, if it lies ahead only because the job was added while the clock was ahead.
 
         ``added_at`` is the load time by that clock. A checkpoint that has passed an occurrence since then stays.
         """
-        held = self._held.get(job.name)
-        if held is not None and not has_occurrence(job.schedule, TimeRange(added_at, held.checkpoint.through)):
+        adopted = self._adopted.get(job.name)
+        if adopted is not None and not has_occurrence(job.schedule, TimeRange(added_at, adopted.checkpoint.through)):
             self.backdate(job, int(self._clock.now().wall))
 
     async def drop_orphans(self, has_had: Callable[[str, str], bool]) -> bool:
@@ -210,14 +210,14 @@ class CheckpointStore(RunObserver):
         if at is None or record.provisional or job is None or not has_checkpoint(job):
             return
         has_started = record.decision.verdict is Verdict.RUN
-        if (held := self._held.get(job.name)) is None:
+        if (adopted := self._adopted.get(job.name)) is None:
             if has_started:
                 self.unwritten[job.name] = max(at, self.unwritten.get(job.name, at))
             return
-        through = held.checkpoint.get_through(job, self._clock.now().wall)
+        through = adopted.checkpoint.get_through(job, self._clock.now().wall)
         is_progress = through is None or at > through
         if is_progress and (has_started or self._may_write(job)):
-            self._set(job, replace(held.checkpoint, through=at))
+            self._set(job, replace(adopted.checkpoint, through=at))
 
     def _may_write(self, job: Job) -> bool:
         """Return True if the checkpoint is this node's alone, or if this node owns the job."""
@@ -226,11 +226,11 @@ class CheckpointStore(RunObserver):
     # -- the backlog --------------------------------------------------------------------------------------------------
 
     def set_backlog(self, job: Job, times: Iterable[EpochSeconds], gap: TimeRange | None = None) -> None:
-        """Replace what is left to catch up, if the checkpoint is held."""
-        if (held := self._held.get(job.name)) is not None:
+        """Replace what is left to catch up, if the checkpoint is adopted."""
+        if (adopted := self._adopted.get(job.name)) is not None:
             backlog = tuple(sorted(times))
-            through = max((held.checkpoint.through, *backlog))
-            self._set(job, replace(held.checkpoint, through=through, gap=gap, backlog=backlog))
+            through = max((adopted.checkpoint.through, *backlog))
+            self._set(job, replace(adopted.checkpoint, through=through, gap=gap, backlog=backlog))
 
     async def take(self, job: Job, at: EpochSeconds) -> bool:
         """Remove an occurrence from the backlog before it starts, so that a crash cannot repeat it.
@@ -247,7 +247,7 @@ class CheckpointStore(RunObserver):
                 self.set_backlog(job, [each for each in self.backlog.get(job.name, ()) if each != at])
         if at not in self.backlog.get(job.name, ()):
             return False
-        checkpoint = self._held[job.name].checkpoint
+        checkpoint = self._adopted[job.name].checkpoint
         checkpoint = replace(checkpoint, backlog=tuple(each for each in checkpoint.backlog if each != at))
         is_taken = False
         try:
@@ -255,14 +255,14 @@ class CheckpointStore(RunObserver):
         finally:
             if not is_taken:
                 self.put_back(job, at)
-        return is_taken and self.is_held(job.name)
+        return is_taken and self.is_adopted(job.name)
 
     def put_back(self, job: Job, at: EpochSeconds) -> None:
         """Put an occurrence back into the backlog, because it was taken and has not started."""
         self.set_backlog(job, {at, *self.backlog.get(job.name, ())})
 
     async def store(self, job: Job, checkpoint: Checkpoint) -> bool:
-        """Replace a held checkpoint. Return True once it is durable, or if there is no state store."""
+        """Replace an adopted checkpoint. Return True once it is durable, or if there is no state store."""
         self._remember(job, checkpoint)
         record = checkpoint.encode(self._clock.now().wall)
         if not self._state.configured:
@@ -280,7 +280,7 @@ class CheckpointStore(RunObserver):
             self._write(job, checkpoint)
 
     def _remember(self, job: Job, checkpoint: Checkpoint) -> None:
-        self._held[job.name] = _Held(job, checkpoint)
+        self._adopted[job.name] = _Adopted(job, checkpoint)
         if checkpoint.backlog:
             self.backlog[job.name] = checkpoint.backlog
         else:

@@ -62,7 +62,7 @@ class TermCheckpoints:
         self._first_read = {}
 
     async def adopt_all(self) -> bool:
-        """Adopt the checkpoints that this term does not hold yet. Return False if some have to be tried again."""
+        """Adopt the checkpoints that this term does not have yet. Return False if some have to be tried again."""
         if self._jobs is not self._gate.jobs:
             self._jobs = self._gate.jobs
             self._unread = [name for name, job in self._jobs.items() if self._needs_adoption(job)]
@@ -72,10 +72,10 @@ class TermCheckpoints:
         return not (self._unread and self._state.configured)
 
     def _needs_adoption(self, job: Job) -> bool:
-        """Return True if the job is claimed and has a checkpoint, which this term has not read or no longer holds."""
+        """Return True if the job is claimed and has a checkpoint, which this term has not read or has released."""
         if not (has_checkpoint(job) and self._claims.needs_claim(job)):
             return False
-        return not (self.is_read(job.name) and self._checkpoints.is_held(job.name))
+        return not (self.is_read(job.name) and self._checkpoints.is_adopted(job.name))
 
     async def _adopt(self, runs: RunsSnapshot, name: str) -> None:
         """Adopt one job's checkpoint, or list the job as unread again."""
@@ -106,10 +106,10 @@ class TermCheckpoints:
             others = [TimeRange(int(self._claims.wall - self._claims.window), span(left).until)]
             others += map(TimeRange.of, self._open_gaps.backlog.get(job.name, ()))
             gaps = subtract((part for gap in left for part in past.find_open(gap, is_proven=True)), others)
-        if not self._checkpoints.is_held(job.name) or (held := await self._checkpoints.read(job)) is None:
+        if not self._checkpoints.is_adopted(job.name) or (adopted := await self._checkpoints.read(job)) is None:
             return False
         # The times leave the checkpoint first, so that no other leader finds them both there and in the log.
-        is_stored = await self._checkpoints.store(job, replace(held, gap=None, backlog=()))
+        is_stored = await self._checkpoints.store(job, replace(adopted, gap=None, backlog=()))
         if is_stored and self._missed.catch_up_or_skip(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall):
             return True
         self._checkpoints.set_backlog(job, found.backlog, found.gap)

@@ -23,7 +23,7 @@ from cronstable_daemon.engine.runs.launcher import Launcher
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.engine.state.client import StateClient
 
-HOLD_SECONDS: Final[Seconds] = 5.0
+ADOPTION_WAIT: Final[Seconds] = 5.0
 """How long a job's occurrences wait after an adoption, so that the run's engine can say if it has already ended."""
 
 
@@ -95,7 +95,7 @@ class ClaimedRuns(RunObserver):
         """Adopt the durable runs that no other daemon still follows. Return the jobs that have to wait."""
         boot = self._clock.now().boot
         active = self._durable_runs.active
-        held = []
+        waiting = []
         for found, is_kept in log.list_adoptable():
             if (job := self._loaded.find_job(found.key.job)) is None:
                 continue
@@ -103,17 +103,17 @@ class ClaimedRuns(RunObserver):
             if is_local and log.is_in_live_note(found.key.run_id, boot):
                 continue  # Its node finishes it. The note applies `concurrencyPolicy`, as it does for a command.
             if is_kept or self._awaits_note(log, job, found):
-                held.append(job)
+                waiting.append(job)
             else:
                 self._run_claims.adopt(found.key.run_id)
                 self._adopted_at[found.key.run_id] = boot
                 self._launcher.adopt(self._durable_runs.prepare_adoption(job, found, self))
         for run_id, adopted_at in list(self._adopted_at.items()):
-            if run_id in active and boot < adopted_at + HOLD_SECONDS:
-                held.append(active[run_id].request.job)
+            if run_id in active and boot < adopted_at + ADOPTION_WAIT:
+                waiting.append(active[run_id].request.job)
             else:
                 del self._adopted_at[run_id]
-        return frozenset(self._loaded.names.get_present(job.name) for job in held if _depends_on_last_run(job))
+        return frozenset(self._loaded.names.get_present(job.name) for job in waiting if _depends_on_last_run(job))
 
     def _awaits_note(self, log: OpenLog, job: Job, run: OpenRun) -> bool:
         """Return True while the run's node may still write that it finishes the run, or that it has not started it.

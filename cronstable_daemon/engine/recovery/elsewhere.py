@@ -19,7 +19,7 @@ from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.admission.rules.elsewhere import RunsElsewhere, Sighting
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.recovery.claimed_runs import HOLD_SECONDS
+from cronstable_daemon.engine.recovery.claimed_runs import ADOPTION_WAIT
 from cronstable_daemon.engine.recovery.listed_runs import ListedRuns
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.engine.scope import JobScopes
@@ -145,7 +145,7 @@ class UnclaimedRuns(RunsElsewhere):
         run = before.first.run if isinstance(before, _Listed) and before.first else before.run
         adopted = None if run is None else self._active.find(job.name, run.key.run_id)
         if adopted is not None and job.options.concurrency_policy is ConcurrencyPolicy.FORBID:
-            with anyio.move_on_after(HOLD_SECONDS):
+            with anyio.move_on_after(ADOPTION_WAIT):
                 await adopted.wait_finished()
 
 

@@ -26,7 +26,7 @@ from cronstable_daemon.engine.state.deduplicator import ActionDeduplicator
 from cronstable_daemon.engine.state.run_lists import RunLists
 
 OUTAGE_WAIT: Final[Seconds] = 30.0
-"""How long the job's owner holds back an end while the store is down. A node that is cut off loses the job sooner."""
+"""How long the job's owner postpones an end while the store is down. A node that is cut off loses the job sooner."""
 
 
 def _make_key(run: OpenRun) -> str:

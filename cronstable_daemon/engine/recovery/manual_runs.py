@@ -103,19 +103,19 @@ class ManualRuns(RunObserver):
         else:
             self.give_up(job, run, has_row=False)
 
-    def list_held(self) -> frozenset[str]:
+    def list_awaiting_takeover(self) -> frozenset[str]:
         """Return the jobs whose occurrences have to wait, because this leader is about to inherit one of their runs."""
         if (log := self._claims.open_log) is None:
             return frozenset()
         boot = self._clock.now().boot
-        held: set[str] = set()
+        waiting: set[str] = set()
         for run in filter(None, (decode_as(OpenRun, entry) for entry in self._outbox_store.list_open(PREFIX))):
             job = self._loaded.find_job(run.key.job)
             if job is None or job.options.concurrency_policy not in EXCLUSIVE:
                 continue
             if PREFIX + run.key.run_id not in self._entries and not log.runs_elsewhere(job.name, boot):
-                held.add(job.name)
-        return frozenset(held)
+                waiting.add(job.name)
+        return frozenset(waiting)
 
     def is_findable(self, run: DurableRun) -> bool:
         return PREFIX + run.id in self._entries and self._claims.follows_log

@@ -38,8 +38,8 @@ class ClusterEvents:
     _host: Host
 
     def __attrs_post_init__(self) -> None:
-        self._is_noted = False  # the present loss is announced or held
-        self._is_held = False  # a loss waits for ``_min_duration``
+        self._is_noted = False  # the present loss is announced, or waits
+        self._is_waiting = False  # a loss waits for ``_min_duration``
         self._is_in_rollout = False  # a peer had other jobs when the present loss began
         self._checks = 0  # in a row without a leader and without an event
         self._outage = Outage()
@@ -71,7 +71,7 @@ class ClusterEvents:
             try:
                 self._check(self._cluster.view())
             except Exception:  # noqa: BLE001 - the gate logs the failure of a plugin's view
-                if self._is_held:
+                if self._is_waiting:
                     self._check_outage(None, is_sound=False)
 
     def _check(self, view: ClusterView | None) -> None:
@@ -98,8 +98,8 @@ class ClusterEvents:
         """Announce a loss at once, or leave it to ``_check_outage`` if it must last first."""
         self._is_noted = True
         self._is_in_rollout = self._sees_other_jobs()
-        self._is_held = self._min_duration > 0
-        if not self._is_held:
+        self._is_waiting = self._min_duration > 0
+        if not self._is_waiting:
             self._outage.begin(self._host.clock.now().boot)
             self._reports.announce(loss)
 
@@ -116,12 +116,12 @@ class ClusterEvents:
         return max(configured, ROLLOUT_TIME) if self._is_in_rollout else configured
 
     def _check_outage(self, view: ClusterView | None, *, is_sound: bool) -> None:
-        """Announce a held loss that has lasted, and the end of an announced one."""
+        """Announce a waiting loss that has lasted, and the end of an announced one."""
         loaded = self._loaded
         now = self._host.clock.now()
         if is_sound:
-            self._is_held = False
-        if not (self._is_held or self._outage.is_open):
+            self._is_waiting = False
+        if not (self._is_waiting or self._outage.is_open):
             return
         if not self._outage.check(now.boot, is_failing=not is_sound, min_duration=self._min_duration):
             return

@@ -295,13 +295,13 @@ class MessageDeliverer:
         # An incident opens and closes only in order, and so does a problem of the nodes.
         waiting = target.backlog.list_waiting(key)
         needs_order = entry.is_node_problem or any(each.is_closing for each in (entry, *waiting))
-        is_held = bool(waiting) and needs_order
+        must_wait = bool(waiting) and needs_order
         try:
-            reason, is_temporary = (None, True) if is_held else await self._deliver(target, entry, ATTEMPTS)
+            reason, is_temporary = (None, True) if must_wait else await self._deliver(target, entry, ATTEMPTS)
         finally:
             self._mark_done(entry)
         report = entry.message
-        is_retrying = is_held or (is_temporary and entry.may_retry(self._clock.now().boot))
+        is_retrying = must_wait or (is_temporary and entry.may_retry(self._clock.now().boot))
         if reason is not None:
             self.counts[target.name].failed += 1
             self._log.error("%s: %s could not be told: %s", describe_message(entry.message), target.name, reason)
@@ -459,7 +459,7 @@ class MessageDeliverer:
     ) -> tuple[str | None, Seconds | None]:
         """Send once. Return the error (None on success) and the delay before a retry (None for no retry).
 
-        The delay after a timeout is infinite: only the backlog tries again, so that the queue is not held up.
+        The delay after a timeout is infinite: only the backlog tries again, so that the queue is not blocked.
         """
         backoff = RETRY_DELAY * 4 ** (attempt - 1) * (0.75 + self._rng.random() / 2)
         with anyio.move_on_after(deadline) as limit:

@@ -1,4 +1,4 @@
-"""Implements ``alert.groupInterval``: holds the alerts for one destination, and sends them as one message.
+"""Implements ``alert.groupInterval``: collects the alerts for one destination, and sends them as one message.
 
 Nothing here is stored. A waiting alert stays undelivered in its incident, where ``lost_groups.py`` finds it.
 """
@@ -177,7 +177,7 @@ class AlertGrouper:
     def _flush(self, destination: _Destination, window: Window) -> None:
         routed: dict[_Destination, list[WaitingAlert]] = {}
         for alert in window.take(self._clock.now().boot):
-            if self._is_held(alert):
+            if self._is_suppressed(alert):
                 continue  # It stays undelivered, and the end of the mute sends it.
             if not (targets := self._route(destination, alert)):
                 alert.confirm()
@@ -191,7 +191,7 @@ class AlertGrouper:
             if target.settings != destination.settings:  # Otherwise its pagers have had each alert already.
                 self._send_each(target, alerts, Audience.PAGERS)
 
-    def _is_held(self, alert: WaitingAlert) -> bool:
+    def _is_suppressed(self, alert: WaitingAlert) -> bool:
         """Return True if a mute has begun while the alert was waiting."""
         latest = alert.reports[-1]
         return latest.event != "onSuccess" and self._reports.is_muted(latest.job.name)

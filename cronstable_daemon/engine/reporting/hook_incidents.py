@@ -1,4 +1,4 @@
-"""Stores what a job's hooks have told: the breached ``sla`` limits, the open pages, and what a mute has held back.
+"""Stores what a job's hooks have told: the breached ``sla`` limits, the open pages, and what a mute has suppressed.
 
 These facts have an incident beside that of the job's ``alert``, because they begin and end at other times.
 """
@@ -36,7 +36,7 @@ from cronstable_daemon.engine.state.rules.records import encode_run
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class HookIncidents:
-    """Keeps one incident for each job that has a breach, a page or a held report, and deletes it after those."""
+    """Keeps one incident for each job that has a breach, a page or a suppressed report, and deletes it after those."""
 
     _loaded: LoadedConfig
     _incidents: IncidentStore
@@ -58,10 +58,10 @@ class HookIncidents:
             return False
         return any(page.hook == "onLate" for page in incident.pages)
 
-    def list_held(self, job: Job) -> Sequence[str]:
-        """Return the hooks whose reports a mute has held back."""
+    def list_suppressed(self, job: Job) -> Sequence[str]:
+        """Return the hooks whose reports a mute has suppressed."""
         incident = self._incidents.known.get(self._name(job))
-        return () if incident is None else incident.held
+        return () if incident is None else incident.suppressed
 
     def list_breaches(self) -> Iterator[tuple[str, dict[str, float]]]:
         """Yield each job that has breaches, with those breaches, unless each node runs it for itself."""
@@ -120,13 +120,13 @@ class HookIncidents:
     def _opens_page(self, job: Job, hook: str) -> bool:
         return self._reports.has_pager(job, [hook]) and not self._reports.is_muted(job.name)
 
-    def hold(self, job: Job, hook: str, on_stored: Callable[[], None]) -> None:
-        """Store that a mute has held back the report of a hook."""
+    def suppress(self, job: Job, hook: str, on_stored: Callable[[], None]) -> None:
+        """Store that a mute has suppressed the report of a hook."""
         job = self._loaded.find_job(job.name) or job
 
         async def change(stored: Incident | None) -> Incident:
             incident = stored or self._make_incident(job)
-            return replace(incident, held=tuple(dict.fromkeys((*incident.held, hook))))
+            return replace(incident, suppressed=tuple(dict.fromkeys((*incident.suppressed, hook))))
 
         async def confirm(before: Incident | None, after: Incident | None) -> None:
             on_stored()
@@ -136,24 +136,25 @@ class HookIncidents:
     def release(
         self, job: Job, reports: Mapping[str, Report | None], send: Callable[[Report], None], *, is_adopted: bool
     ) -> None:
-        """Forget that these hooks were held, and ``send`` their reports. None stands for a problem that has ended.
+        """Stop listing these hooks as suppressed, and ``send`` their reports. None stands for an ended problem.
 
         The compare-and-swap lets only one node send. A crash in the moment after it loses the reports, because the
-        outbox has not saved them yet. With ``is_adopted``, the hooks were held in a store that is gone.
+        outbox has not saved them yet. With ``is_adopted``, the store that listed the hooks is gone.
         """
-        if not is_adopted and reports.keys().isdisjoint(self.list_held(job)):
+        if not is_adopted and reports.keys().isdisjoint(self.list_suppressed(job)):
             return
         due: list[Report] = []
 
         async def change(stored: Incident | None) -> Incident | None:
             incident = stored or self._make_incident(job)
-            held = reports.keys() if is_adopted else incident.held
-            owed = (report for hook, report in reports.items() if hook in held)
+            suppressed = reports.keys() if is_adopted else incident.suppressed
+            owed = (report for hook, report in reports.items() if hook in suppressed)
             due[:] = filter(None, owed)
             for report in due:
                 if self._opens_page(job, report.event):
                     incident = self._add_page(incident, job, report.event)
-            return keep_if_needed(replace(incident, held=tuple(hook for hook in incident.held if hook not in reports)))
+            left = tuple(hook for hook in incident.suppressed if hook not in reports)
+            return keep_if_needed(replace(incident, suppressed=left))
 
         async def send_all(before: Incident | None, after: Incident | None) -> None:
             for report in due:

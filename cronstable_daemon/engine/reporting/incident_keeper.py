@@ -45,11 +45,11 @@ from cronstable_daemon.engine.reporting.rules.alerts import (
     Incident,
     add_recovery,
     confirm,
-    hold_back,
     note_waits,
     remind,
     resend_if_lost,
     send_if_due,
+    suppress_message,
 )
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
@@ -110,7 +110,7 @@ class IncidentKeeper:
             host=self._host,
         )
         self._reports.has_late_page = self.hooks.has_late_page
-        self._reports.hold = self.hooks.hold
+        self._reports.suppress = self.hooks.suppress
         mover = PageMover(
             loaded=self._loaded,
             queue=self.updates,
@@ -149,18 +149,18 @@ class IncidentKeeper:
         """
 
         async def change_and_note(incident: Incident | None) -> Incident | None:
-            changed = self._hold_if_muted(incident, await change(incident))
+            changed = self._suppress_if_muted(incident, await change(incident))
             return changed and self._destinations.note(changed, job, [ALERT])
 
         name = self.updates.name_incident(job)
         self.updates.submit(name, change_and_note, partial(self._send_if_new, name, record, job, is_overdue=is_overdue))
 
-    def _hold_if_muted(self, before: Incident | None, after: Incident | None) -> Incident | None:
-        if after is None or not self._is_held(after):
+    def _suppress_if_muted(self, before: Incident | None, after: Incident | None) -> Incident | None:
+        if after is None or not self._is_suppressed(after):
             return after
-        return hold_back(before, after)
+        return suppress_message(before, after)
 
-    def _is_held(self, incident: Incident) -> bool:
+    def _is_suppressed(self, incident: Incident) -> bool:
         return incident.is_open and self._reports.is_muted(incident.job)
 
     async def run(self) -> None:
@@ -212,7 +212,7 @@ class IncidentKeeper:
         self._grouped = {name: sent for name, sent in grouped.items() if name in known}
         for name, incident in known.items():
             job = self._gate.jobs.get(incident.job)
-            if job is None or self._grouped.get(name) == incident.transmission or self._is_held(incident):
+            if job is None or self._grouped.get(name) == incident.transmission or self._is_suppressed(incident):
                 continue
             if resend_if_lost(incident, now) is not incident and may_resend(job):
                 self._submit_upkeep(name, partial(resend_if_lost, now=now))
@@ -233,7 +233,7 @@ class IncidentKeeper:
         policy = self.find_policy(job)
         if job is None or policy is None or self.updates.find_owner(incident) != job.name:
             return self._expire(incident)
-        if self._is_held(incident):
+        if self._is_suppressed(incident):
             return incident
         runs_here = name == self.updates.name_incident(job) and self._gate.may_start(job)
         return send_if_due(incident, policy, self._now()) if runs_here else incident
@@ -285,7 +285,7 @@ class IncidentKeeper:
         async def change(incident: Incident | None) -> Incident | None:
             if incident is None or is_for_hooks(name):
                 return incident and rule(incident)
-            return self._hold_if_muted(incident, rule(await self._add_late_success(incident)))
+            return self._suppress_if_muted(incident, rule(await self._add_late_success(incident)))
 
         self.updates.submit_for_any_job(name, change, partial(self._send_if_new, name, None, None))
 
@@ -300,7 +300,7 @@ class IncidentKeeper:
         is_overdue: bool = False,
     ) -> None:
         """Send the message that a change has caused. ``job`` is used if a reload has removed it meanwhile."""
-        if after is None or not after.messages or self._is_held(after):
+        if after is None or not after.messages or self._is_suppressed(after):
             return
         if before is None or before.transmission != after.transmission:
             present = self._find_ended_job(after) or self._gate.jobs.get(after.job, job)

@@ -50,7 +50,7 @@ class _PendingResult(Struct, eq=False):
     burst_size: int = 0  # the number of recent results when it was added
     awaits_row: bool = False
     recipients: set[Recipient] = field(default_factory=set)
-    holds_claim: bool = False
+    is_end_postponed: bool = False
     entries: set[str] = field(default_factory=set)  # their keys
     breach: Lateness | None = None  # for the reports of `onLate`
 
@@ -153,12 +153,12 @@ class Outbox(RunObserver):
         result = self._pending.get(entries.identify(record))
         # Only a shared store shows the next leader that a run with an open claim has succeeded.
         if result is not None and (self._state.shared or self._state.info is None or result.is_failure):
-            result.holds_claim = self._run_claims.hold_end(record.key.run_id)
+            result.is_end_postponed = self._run_claims.postpone_end(record.key.run_id)
             self._update(result)
 
     def _release(self, result: _PendingResult) -> None:
-        if result.holds_claim:
-            result.holds_claim = False
+        if result.is_end_postponed:
+            result.is_end_postponed = False
             self._run_claims.release_end(result.record.key.run_id, is_urgent=result.is_failure)
 
     def _release_stored(self) -> None:
@@ -235,7 +235,7 @@ class Outbox(RunObserver):
         if not is_pending:
             self._pending.pop(result.name, None)
         is_stored_success = not is_pending and not result.is_failure
-        if result.holds_claim and is_stored_success and self._recent:
+        if result.is_end_postponed and is_stored_success and self._recent:
             self._stored.append(result)  # Its end is logged together with the others of its burst.
         elif is_saved or not result.is_failure:
             # The claim of a failure without entries stays open, so that the next leader reports it.

@@ -65,8 +65,8 @@ class ReportSender(RunObserver):
         self.pages = OpenPages()
         self.has_late_page: Callable[[Job], bool] = lambda job: False
         """Says whether a breach keeps the job's page of ``onLate`` open. ``IncidentKeeper`` sets it."""
-        self.hold: Callable[[Job, str, Callable[[], None]], None] = lambda job, hook, on_stored: on_stored()
-        """Stores that a mute has held a hook's report back. ``IncidentKeeper`` sets it."""
+        self.suppress: Callable[[Job, str, Callable[[], None]], None] = lambda job, hook, on_stored: on_stored()
+        """Stores that a mute has suppressed a hook's report. ``IncidentKeeper`` sets it."""
         self.counts = self._deliverer.counts
 
     def load(self) -> None:
@@ -100,13 +100,13 @@ class ReportSender(RunObserver):
             return
         for key, section in self._sections.list_pagers(success.job, events).items():
             reporter, _ = key
-            if self._is_held_open(success.job, reporter, section):
+            if self._is_kept_open(success.job, reporter, section):
                 continue
             # The message of `onSuccess` closes the incident too.
             if is_silent(success) or key not in self._sections.list_pagers(success.job, ["onSuccess"]):
                 self._close(success, reporter, section)
 
-    def _is_held_open(self, job: Job, reporter: str, section: Json | Mapping[str, Json]) -> bool:
+    def _is_kept_open(self, job: Job, reporter: str, section: Json | Mapping[str, Json]) -> bool:
         """Return True if a breach needs the job's page in this pager. All hooks of a job share one page there."""
         is_same = section == get_sections(job, "onLate").get(reporter)
         return is_same and self.has_late_page(job) and self._notifiers[reporter].descriptor.closes_incidents
@@ -134,27 +134,28 @@ class ReportSender(RunObserver):
 
     def send_to(self, report: Report, reporters: Collection[str]) -> None:
         """Queue a report for some of its reporters. A mute leaves out those that tell a person of a problem."""
-        held = []
+        suppressed = []
         if report.event in PROBLEM_EVENTS and self.is_muted(report.job.name):
-            held = [name for name in self.list_mutable(report.job, report.event) if name in reporters]
+            suppressed = [name for name in self.list_mutable(report.job, report.event) if name in reporters]
         sections = get_sections(report.job, report.event)
-        self._submit(report, {name: sections.get(name) for name in reporters if name not in held}, report.job.name)
-        if held:
-            self.hold(report.job, report.event, partial(self._end_deliveries, report, held))
+        to_send = {name: sections.get(name) for name in reporters if name not in suppressed}
+        self._submit(report, to_send, report.job.name)
+        if suppressed:
+            self.suppress(report.job, report.event, partial(self._end_deliveries, report, suppressed))
         elif report.event in FAILURE_EVENTS and self.has_pager(report.job, [report.event]):
             self.pages.open(report.record, [report.event], is_own=True)
 
     def is_muted(self, job: str) -> bool:
-        """Return True if a mute holds back the job's messages now. ``job`` may be a former name."""
+        """Return True if a mute suppresses the job's messages now. ``job`` may be a former name."""
         return bool(self._mutes.active) and self._mutes.find(self._loaded.names.get_present(job)) is not None
 
     def list_mutable(self, job: Job, hook: str) -> list[str]:
-        """Return the reporters of a hook that a mute holds back."""
+        """Return the reporters of a hook that a mute suppresses."""
         names = self._sections.select(get_sections(job, hook))
         return [name for name in names if hook not in self._notifiers[name].descriptor.unmuted_hooks]
 
     def _end_deliveries(self, report: Report, reporters: Collection[str]) -> None:
-        """Let the outbox drop a report that a mute has held back."""
+        """Let the outbox drop a report that a mute has suppressed."""
         for name in reporters:
             self._observers.notify(RunObserver.on_delivery_ended, report, name)
 
@@ -169,7 +170,7 @@ class ReportSender(RunObserver):
         subject = " ".join(list_jobs(report))
         report = replace(report, host=self._hostname)
         for name, section in sections.items():
-            if report.event != "onSuccess" or not self._is_held_open(report.job, name, section):
+            if report.event != "onSuccess" or not self._is_kept_open(report.job, name, section):
                 self._submit(report, {name: section}, subject, on_delivered, audience)
             elif audience is not Audience.PAGERS:
                 self._submit(report, {name: section}, subject, on_delivered, Audience.CHATS)

@@ -136,13 +136,13 @@ class ResultReporter(RunObserver):
         """Report a problem that is not the result of a run. This avoids the outbox, which may be what has failed."""
         self._observers.notify(RunObserver.on_report, Report("onFailure", job, record, self._loaded.hostname))
 
-    def report_held(self, report: Report) -> None:
-        """Send a report that a mute has held back. The outbox has it while its output is being read."""
+    def report_suppressed(self, report: Report) -> None:
+        """Send a report that a mute has suppressed. The outbox has it while its output is being read."""
         reporters = self._reports.list_mutable(report.job, report.event)
         self._keep(report, reporters)
-        self._tasks.start_soon(self._send_held, report, reporters, self._take_turn(report.job.name))
+        self._tasks.start_soon(self._send_suppressed, report, reporters, self._take_turn(report.job.name))
 
-    async def _send_held(self, report: Report, reporters: Collection[str], turn: _Turn) -> None:
+    async def _send_suppressed(self, report: Report, reporters: Collection[str], turn: _Turn) -> None:
         record = await add_output(self._host, report.job, report.record)
         await turn.wait()
         self._reports.send_to(replace(report, record=record), reporters)

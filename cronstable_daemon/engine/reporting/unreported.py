@@ -160,7 +160,9 @@ class UnreportedFinder:
         for name, incident in self._incidents.known.items():
             if self._mutes.find(incident.job) is not None:
                 continue
-            if incident.held or (not is_for_hooks(name) and is_unreported(incident, self._find_mute_end(incident.job))):
+            if incident.suppressed or (
+                not is_for_hooks(name) and is_unreported(incident, self._find_mute_end(incident.job))
+            ):
                 found.append(incident.job)
         return found
 
@@ -207,9 +209,9 @@ class UnreportedFinder:
             return
         self._requests.pop(job.name, None)
         is_unmuted = request is not None and request.event is _Event.UNMUTED
-        is_adopted = reports_here and is_unmuted and self._was_held_elsewhere(job, problem, snapshot)
-        held = self._hooks.list_held(job)
-        if held or is_adopted:
+        is_adopted = reports_here and is_unmuted and self._was_suppressed_elsewhere(job, problem, snapshot)
+        suppressed = self._hooks.list_suppressed(job)
+        if suppressed or is_adopted:
             failure = next((row for row in problems if not row.missed), None)
             reports = self._make_failure_reports(job, failure, snapshot) if reports_here else _NO_FAILURE
             self._release(job, reports, snapshot, is_adopted=is_adopted)
@@ -217,9 +219,9 @@ class UnreportedFinder:
     def _release(
         self, job: Job, failures: Mapping[str, Report | None], snapshot: HostSnapshot, *, is_adopted: bool
     ) -> None:
-        """Pass the held reports among ``failures``, and a held ``onLate``, to the outbox."""
+        """Pass the suppressed reports among ``failures``, and a suppressed ``onLate``, to the outbox."""
         reports = {**failures, **self._make_late_report(job, snapshot)}
-        self._hooks.release(job, reports, self._reporter.report_held, is_adopted=is_adopted)
+        self._hooks.release(job, reports, self._reporter.report_suppressed, is_adopted=is_adopted)
 
     def _is_news_of_miss(self, job: Job, row: RunRecord, request: _Request | None) -> bool:
         """Return True if the job's alert tells of a miss that is known only from its row."""
@@ -255,8 +257,8 @@ class UnreportedFinder:
         sees_all_incidents = self._state.shared or self._loaded.config.cluster is None
         return sees_all_incidents or _is_stored_here(problem, snapshot)
 
-    def _was_held_elsewhere(self, job: Job, problem: RunRecord | None, snapshot: HostSnapshot) -> bool:
-        """Return True if a failure has happened during a mute, and its node has taken the held hooks with it."""
+    def _was_suppressed_elsewhere(self, job: Job, problem: RunRecord | None, snapshot: HostSnapshot) -> bool:
+        """Return True if a failure has happened during a mute, and its node has taken the suppressed hooks with it."""
         if problem is None or self._state.shared or self._loaded.config.cluster is None:
             return False
         return self._was_muted(job, problem) and not _is_stored_here(problem, snapshot)
@@ -274,7 +276,7 @@ class UnreportedFinder:
     def _make_late_report(self, job: Job, snapshot: HostSnapshot) -> Mapping[str, Report | None]:
         """Return the report of ``onLate``, or nothing while no check shows the stored breaches, as during a pause.
 
-        Without a shared store, a breach that was held on a node that has lost its disk is not told.
+        Without a shared store, a suppressed breach is not reported if its node has lost its disk.
         """
         if not self._hooks.get_breaches(job) or not job.options.enabled:
             return {"onLate": None}

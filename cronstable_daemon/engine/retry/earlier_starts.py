@@ -76,7 +76,7 @@ class EarlierStarts:
         ``RetryLaunching`` asks right before it writes the "launched" record, and goes on only after ``Trace.NONE``.
         """
         name, at = job.name, planned.scheduled_at
-        # An operator may have made the daemon that held the attempt start it early.
+        # An operator may have made the daemon that had the attempt start it early.
         earliest = int(planned.armed_at if is_adopted else planned.not_before)
         if at is None or not self._claims.needs_claim(job):
             was_elsewhere = is_adopted or not is_every_node(job)

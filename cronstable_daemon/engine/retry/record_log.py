@@ -176,7 +176,7 @@ class RetryLog:
         on_write: Callable[[WriteResult], object] = lambda _: None,
     ) -> T:
         """Run an ownership operation against the store. ``on_write`` gets UNKNOWN before a write, then its result."""
-        held: Lock | None = None
+        lock: Lock | None = None
         answer: StoreAnswer = None
         try:
             request = next(operation)
@@ -184,19 +184,19 @@ class RetryLog:
                 match request:
                     case LockRequest():
                         found = await self._leases.lock(make_stream_name("retry-claim", name), LOCK_TTL)
-                        held = found if isinstance(found, Lock) else None
+                        lock = found if isinstance(found, Lock) else None
                         answer = _make_lock_result(found)
                     case ReadTail():
                         answer = await self.read_tail(name)
                     case WriteRequest(record, locked):
                         on_write(WriteResult.UNKNOWN)
-                        answer = await self._send(name, record, held, locked=locked)
+                        answer = await self._send(name, record, lock, locked=locked)
                         on_write(answer)
                     case UnlockRequest():
                         answer = None
-                        if held is not None:
+                        if lock is not None:
                             # The nonces are kept. If the release fails, they show that the lock is still ours.
-                            await self._leases.release(held.name, held.grant)
+                            await self._leases.release(lock.name, lock.grant)
                     case _:
                         assert_never(request)
                 request = operation.send(answer)
@@ -204,8 +204,8 @@ class RetryLog:
             result: T = end.value
             return result
 
-    async def _send(self, name: str, record: RetryRecord, held: Lock | None, *, locked: bool) -> WriteResult:
-        if locked and (held is None or self._clock.now().boot + REQUEST_TIMEOUT > held.until):
+    async def _send(self, name: str, record: RetryRecord, lock: Lock | None, *, locked: bool) -> WriteResult:
+        if locked and (lock is None or self._clock.now().boot + REQUEST_TIMEOUT > lock.until):
             return WriteResult.NOT_SENT
         return WriteResult.YES if await self.append(name, record) else WriteResult.UNKNOWN
 

@@ -122,7 +122,7 @@ class SequenceEnding:
             self.end(job.name, EndReason.OWNER_MOVED)
 
     def take_postponed_report(self, run_id: str) -> ReportFailure | None:
-        """Return and forget the report that was held back because the retry ``run_id`` was still active."""
+        """Return and forget the report that was postponed because the retry ``run_id`` was still active."""
         return self._postponed.pop(run_id, None)
 
     def _waits_since_before_rollback(self, name: str) -> bool:

@@ -68,7 +68,7 @@ class RetryTimer:
         sequence = self._sequences.get(name)
         if sequence is None or sequence.waiting is None or self._launching.is_launching(name):
             return math.inf
-        return max(sequence.waiting.due, self._reservations.get_hold(name))
+        return max(sequence.waiting.due, self._reservations.get_earliest_start(name))
 
     def _compute_sleep(self) -> Seconds:
         due = min((self._get_due(name) for name, _ in self._sequences.list_all()), default=math.inf)
@@ -86,7 +86,7 @@ class RetryTimer:
             self._sequence_ending.end(name, EndReason.OWNER_MOVED)
         elif self._advisers.retries.holds_retry(sequence.first):
             if self._sequences.get(name) is not None:
-                self._reservations.hold(name)
+                self._reservations.postpone(name)
         elif answer is GateAnswer.NOT_NOW or self._would_overlap(job) or self._has_living_run(sequence.first):
             self._sequences.apply(name, RetryDue(GateAnswer.NOT_NOW))
         else:
@@ -136,7 +136,7 @@ class RetryTimer:
             case LaunchVerdict.GO:
                 self._sequences.wake()
             case LaunchVerdict.BUSY:
-                self._reservations.hold(name)
+                self._reservations.postpone(name)
                 self._sequences.wake()
             case LaunchVerdict.LATER:
                 self._sequences.apply(name, RetryDue(GateAnswer.NOT_NOW))

@@ -45,7 +45,7 @@ from cronstable_daemon.engine.state.slots import SlotManager
 SECRETS_KEPT: Final = 10_000
 
 
-class HeldClaim(Protocol):
+class OwnClaim(Protocol):
     """The claim under which an attempt starts."""
 
     @property
@@ -84,7 +84,7 @@ class _Launch(Struct):
     active: ActiveRun
     attempt: Attempt
     decision: Decision
-    claim: HeldClaim | None
+    claim: OwnClaim | None
     replaces: bool  # it ends the runs that are ahead of it
 
 
@@ -123,12 +123,12 @@ class Launcher:
         self._notify = self._observers.notify
         self._secrets: dict[str, Params] = BoundedDict(SECRETS_KEPT)  # by the id of the manual run, for its retries
 
-    def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision:
+    def launch(self, attempt: Attempt, decision: Decision, claim: OwnClaim | None) -> Decision:
         """Make an active run of an attempt that ``decision`` allows. Return that decision, or the recorded refusal.
 
         Nothing is awaited between the overlap check and the registration of the run. A scheduled start and a
         simultaneous manual start therefore cannot both pass the check. After a returned refusal, ``claim`` is still
-        held, and the caller releases it or keeps it for a retry.
+        open, and the caller releases it or keeps it for a retry.
         """
         job = attempt.job
         self._active.ends.flush(job.name)
@@ -318,7 +318,7 @@ class Launcher:
         if refusal is not None:
             raise Denied(refusal)
 
-    def _make_request(self, active: ActiveRun, claim: HeldClaim | None) -> RunRequest:
+    def _make_request(self, active: ActiveRun, claim: OwnClaim | None) -> RunRequest:
         variables: dict[str, str] = {}
         self._notify(RunObserver.on_starting, active.job, active.key, variables)
         fence = None if claim is None else claim.fence

@@ -25,7 +25,7 @@ from cronstable_daemon.engine.journal.request import RunRequest
 READ_TIMEOUT: Final[Seconds] = 5.0
 READ_INTERVAL: Final[Seconds] = 1.0
 """How old a run's secrets may be when it writes output. A file may be rotated during the run."""
-MAX_HELD_BYTES: Final = 1 << 20
+MAX_BUFFERED_BYTES: Final = 1 << 20
 """How much of a line that is passed on uncaptured may wait for its end."""
 QUOTED_LENGTH: Final = 250
 """The characters that a reporter's error keeps from the end of the output that it quotes."""
@@ -212,32 +212,32 @@ class RunMask:
 class MaskedRelay:
     """Masks a stream that is passed on without being captured, and changes no other byte.
 
-    It holds back an incomplete line, because that may end within a secret.
+    It buffers an incomplete line, because that may end within a secret.
     """
 
     def __init__(self, mask: RunMask) -> None:
         self._mask = mask
-        self._held = bytearray()
+        self._buffer = bytearray()
 
     async def feed(self, data: bytes) -> bytes:
         """Add bytes, and return those that may be passed on."""
         await self._mask.refresh()
-        self._held += data
+        self._buffer += data
         if (end := data.rfind(b"\n")) >= 0:
-            return self._take(len(self._held) - len(data) + end + 1)
-        if len(self._held) <= MAX_HELD_BYTES:
+            return self._take(len(self._buffer) - len(data) + end + 1)
+        if len(self._buffer) <= MAX_BUFFERED_BYTES:
             return b""
         masked = self.finish()
-        self._held += masked[-MAX_HELD_BYTES // 2 :]
-        return masked[: -MAX_HELD_BYTES // 2]
+        self._buffer += masked[-MAX_BUFFERED_BYTES // 2 :]
+        return masked[: -MAX_BUFFERED_BYTES // 2]
 
     def finish(self) -> bytes:
-        """Return all that is held back."""
-        return self._take(len(self._held)) if self._held else b""
+        """Return all that is buffered."""
+        return self._take(len(self._buffer)) if self._buffer else b""
 
     def _take(self, size: int) -> bytes:
-        text = self._held[:size].decode("utf-8", "surrogateescape")
-        del self._held[:size]
+        text = self._buffer[:size].decode("utf-8", "surrogateescape")
+        del self._buffer[:size]
         return self._mask.apply(text).encode("utf-8", "surrogateescape")
 
 

@@ -116,7 +116,7 @@ class Scheduler:
                     deferred.append(occurrence)
                 # Yield after the last start too, so that those runs spawn before the hold ends.
                 if i % LAUNCH_BATCH_SIZE == 0 or i == len(due):
-                    self._deferred_ends.hold(self)
+                    self._deferred_ends.defer(self)
                     await anyio.lowlevel.checkpoint()
                     before = since
                     since = self._clock.now().boot

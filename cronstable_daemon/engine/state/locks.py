@@ -40,7 +40,7 @@ class Lock(Struct, frozen=True):
 
 
 class Busy(Struct, frozen=True):
-    """The lock appears to be held by another process."""
+    """The lock appears to be taken by another process."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

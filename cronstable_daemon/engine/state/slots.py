@@ -119,8 +119,8 @@ class SlotManager(RunObserver):
         return MappingProxyType(seen | {name: self._view(slot) for name, slot in self._slots.items()})
 
     def _view(self, slot: Slot) -> SlotView:
-        held = slot.grant is not None and not slot.lost
-        return SlotView(held, self._loaded.node if held else slot.holder, slot.refs)
+        is_taken_here = slot.grant is not None and not slot.lost
+        return SlotView(is_taken_here, self._loaded.node if is_taken_here else slot.holder, slot.refs)
 
     @property
     def _ttl(self) -> Seconds:
@@ -150,7 +150,7 @@ class SlotManager(RunObserver):
         """Acquire the slot for a run. Return the decision that refuses the run, or None to go on to its last check.
 
         The call may wait for a holder that is being replaced or may be dead. A stop ends the wait, and the last check
-        then refuses the run. If cancelled, the call leaves no slot held.
+        then refuses the run. If cancelled, the call leaves no slot taken.
         """
         with self._entering.setdefault(key.run_id, anyio.CancelScope()):
             try:

@@ -120,5 +120,5 @@ class PoolPermits:
             if not is_new or request.run_id in self._granted:
                 runs[request.run_id] = ActiveAttempt(request.job, request.requested_for)
         logged = self._admissions.logged
-        logged.keep_counting({run: each for run, each in logged.held.items() if run not in runs})
-        self._admissions.hold(runs)
+        logged.keep_counting({run: each for run, each in logged.permitted.items() if run not in runs})
+        self._admissions.set_permitted(runs)

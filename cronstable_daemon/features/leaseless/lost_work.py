@@ -225,7 +225,7 @@ class LostWork:
             unknown_detail=UNCONFIRMED if is_orderly else None,
         )
         if times and self._decider.decide_lost(job, lost):
-            self._open.close(job.name, subtract(times, self._open.list_held(job.name)))
+            self._open.close(job.name, subtract(times, self._open.list_pending(job.name)))
 
     def _report_orphan(self, job: Job, orphan: OrphanedRun) -> None:
         key = orphan.key

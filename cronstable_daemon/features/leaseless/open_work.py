@@ -284,7 +284,7 @@ class OpenWorkList(RunObserver):
             return None
         if job.name not in self._open and name not in self._departures.orphans:
             return None
-        times = subtract(intersect(self._open.get(job.name, ()), [TimeRange(0, until)]), self.list_held(job.name))
+        times = subtract(intersect(self._open.get(job.name, ()), [TimeRange(0, until)]), self.list_pending(job.name))
         found = self._departures.orphans.get(name, {}).items()
         orphans = (each for each, at in found if at <= found_by or each.instance.endswith(LEFT))
         listed = tuple(islice(orphans, ORPHANS_PER_QUESTION))
@@ -295,7 +295,7 @@ class OpenWorkList(RunObserver):
         """Return ``work`` without the times that have been closed since it was described."""
         return replace(work, times=tuple(intersect(work.times, self._open.get(work.job, ()))))
 
-    def list_held(self, name: str) -> list[TimeRange]:
+    def list_pending(self, name: str) -> list[TimeRange]:
         """Return the occurrences that this node runs, or may still start. A stopping node starts no deferred one."""
         boot = self._clock.now().boot
         deadlines = self._deferred.pop(name, {})
@@ -331,7 +331,7 @@ class OpenWorkList(RunObserver):
     def tell(self, question: AskAboutWork, *, is_own: bool) -> WorkAnswer:
         """Return what this node knows of the work in ``question``. ``is_own`` is set if this node asks itself.
 
-        Another node is told that the work of this node's jobs is held, so that only the owner reports a loss.
+        Another node is told that the work of this node's jobs is pending, so that only the owner reports a loss.
         """
         jobs = {work.job: self._answer_for_job(work, is_own=is_own) for work in question.work}
         watched = TimeRange(self._due.since, self._due.through or 0)
@@ -341,15 +341,15 @@ class OpenWorkList(RunObserver):
         job = self._gate.find_job(work.job)
         # This node may have the same orphan from a later update of its daemon.
         still_open = {(each.key, each.has_failed) for each in self._departures.orphans.get(work.job, ())}
-        held = self.list_held(work.job)
-        is_held = bool(intersect(work.times, held)) or any(map(self._is_in_contact, work.orphans))
+        pending = self.list_pending(work.job)
+        is_pending = bool(intersect(work.times, pending)) or any(map(self._is_in_contact, work.orphans))
         over: tuple[OrphanedRun, ...] = ()
         if job is not None:
             if not is_own and self._find_job(job.name) and self._gate.may_start(job):
-                is_held = True  # This node owns the job.
+                is_pending = True  # This node owns the job.
             over = tuple(each for each in work.orphans if (each.key, each.has_failed) not in still_open)
         known = add_times((), intersect(work.times, self._list_known(work.job)))
-        return JobAnswer(tuple(known), over, is_held, self._list_agreed(work))
+        return JobAnswer(tuple(known), over, is_pending, self._list_agreed(work))
 
     def _name_peers(self) -> dict[str, str]:
         """Return the name of each peer that this node has met, by address."""

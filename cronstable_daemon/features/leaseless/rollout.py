@@ -172,7 +172,7 @@ class Rollout(RunObserver, OccurrenceAdviser):
         return self._cluster.wanted is not None and self._cluster.wanted.distribution == SPREAD
 
     def _must_wait(self, at: EpochSeconds, *, is_run: bool) -> bool:
-        """Return True if a rollout holds back a start or a skip. It does not explain a skip while no majority is up."""
+        """Return True if a rollout delays a start or a skip. It does not explain a skip while no majority is up."""
         if not (self.is_active or at <= self._asked_through):
             return False
         exchange, view = self.exchange(), self._cluster.view()

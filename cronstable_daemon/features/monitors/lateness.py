@@ -95,7 +95,7 @@ class LatenessWatch(RunObserver):
         if (present := self._gate.find_job(job.name)) is None:
             return
         # A page closes at once, and the end of a mute must not tell of a breach that is over.
-        is_awaited = self._hooks.has_late_page(present) or "onLate" in self._hooks.list_held(present)
+        is_awaited = self._hooks.has_late_page(present) or "onLate" in self._hooks.list_suppressed(present)
         may_end_breach = record.outcome is Outcome.SUCCESS and is_awaited
         if self._loaded.stopping or may_end_breach:
             self._tasks.start_soon(self._check_soon, present, may_end_breach)

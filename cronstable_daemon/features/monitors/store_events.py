@@ -16,7 +16,7 @@ from cronstable_daemon.engine.state.node_records import ManifestWriter
 
 STORE_RETURN_TIME: Final[Seconds] = 30.0
 """How much longer than the election the state store may take to work again."""
-MAX_HOLD: Final[Seconds] = 90.0
+MAX_DELAY: Final[Seconds] = 90.0
 """How long the failure of a state store waits for a failing election to lose its quorum."""
 
 
@@ -69,5 +69,5 @@ class StoreEvents:
         One database often holds both the lease and the state.
         """
         is_told = self._clock.now().boot < self._cluster_events.lost_at + STORE_RETURN_TIME
-        may_be_told = self._cluster_events.is_failing and failing_for < MAX_HOLD
+        may_be_told = self._cluster_events.is_failing and failing_for < MAX_DELAY
         return self._reports.is_selected("quorum_loss") and (is_told or may_be_told)

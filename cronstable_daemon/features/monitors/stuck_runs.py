@@ -27,7 +27,7 @@ CHECK_DELAY: Final[Seconds] = 0.5
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class StuckRuns(RunObserver):
-    """Checks a job whenever this node starts or holds back an occurrence. The stuck run may be on another node."""
+    """Checks a job whenever this node starts or delays an occurrence. The stuck run may be on another node."""
 
     _loaded: LoadedConfig
     _cluster_runs: ClusterRuns

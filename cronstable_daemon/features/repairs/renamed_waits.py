@@ -33,12 +33,12 @@ _NOT_TAKEN: Final = "no node could take the wait over"
 
 
 class _Skip(Struct, eq=False):
-    """An attempt that was skipped because no job has its ``name``. Its children wait under the names in ``held``."""
+    """An attempt that was skipped because no job has its ``name``. Its children wait under each of ``wait_names``."""
 
     name: str
     at: EpochSeconds
     attempt: int
-    held: set[str]
+    wait_names: set[str]
     tries: int = 0
 
 
@@ -73,18 +73,18 @@ class RenamedWaits(RunObserver):
             self._tasks.start_soon(self._work)
         skip = _Skip(key.job, key.scheduled_at, key.attempt, {key.job})
         self._skips.append(skip)
-        self._hold_children(skip)
+        self._keep_children_waiting(skip)
 
     async def finish(self) -> None:
         """At the stop, record what is left as missed."""
         for skip in tuple(self._skips):
             self._end(skip, _NOT_TAKEN)
 
-    def _hold_children(self, skip: _Skip) -> None:
+    def _keep_children_waiting(self, skip: _Skip) -> None:
         if (job := self._find_job(skip)) is not None:
-            skip.held.add(job.name)
-        for name in skip.held:
-            self._queue.statuses.hold(name, skip.at)
+            skip.wait_names.add(job.name)
+        for name in skip.wait_names:
+            self._queue.statuses.keep_pending(name, skip.at)
 
     def _find_job(self, skip: _Skip) -> Job | None:
         job = self._gate.find_job(skip.name)
@@ -103,7 +103,7 @@ class RenamedWaits(RunObserver):
         knows_names = await self._versions.refresh()
         skips = sorted(self._skips, key=lambda skip: skip.at)
         for skip in skips:
-            self._hold_children(skip)
+            self._keep_children_waiting(skip)
             if knows_names and self._find_job(skip) is None:
                 self._end(skip)
         if self._skips:
@@ -159,7 +159,7 @@ class RenamedWaits(RunObserver):
             if obstacle is not None:
                 self._record_miss(skip, job, obstacle)
         self._queue.forget_dropped(skip.name, skip.at)
-        for name in skip.held:
+        for name in skip.wait_names:
             self._queue.statuses.release(name, skip.at)
             self._admissions.touch(name, skip.at)
 

@@ -53,7 +53,7 @@ def build_claims_driver(parts: Components) -> None:
         ),
         abandoned=abandoned_claims,
         admissions=parts.admission_controller,
-        take_over=lambda: parts.claimed_runs.sync() | parts.manual_runs.list_held(),
+        take_over=lambda: parts.claimed_runs.sync() | parts.manual_runs.list_awaiting_takeover(),
         gate=parts.gate,
         pauses=parts.pause_tracker,
         runners=parts.runner_factories,

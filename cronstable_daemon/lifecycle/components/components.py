@@ -64,12 +64,12 @@ from cronstable_daemon.engine.recovery.survivors import ProcessAdopter
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.reporting.cluster_events import ClusterEvents
 from cronstable_daemon.engine.reporting.groups import AlertGrouper
-from cronstable_daemon.engine.reporting.held_copier import HeldCopier
 from cronstable_daemon.engine.reporting.lost_groups import LostGroupFinder
 from cronstable_daemon.engine.reporting.metrics import MetricsCollector
 from cronstable_daemon.engine.reporting.outbox import Outbox
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
+from cronstable_daemon.engine.reporting.suppressed_copier import SuppressedCopier
 from cronstable_daemon.engine.reporting.unreported import UnreportedFinder
 from cronstable_daemon.engine.retry.ends import RetryEnds
 from cronstable_daemon.engine.retry.lookup import RetryLookup
@@ -183,7 +183,7 @@ class Components:
     lost_group_finder: LostGroupFinder
     result_reporter: ResultReporter
     unreported_finder: UnreportedFinder
-    held_copier: HeldCopier
+    suppressed_copier: SuppressedCopier
 
     # retries.build_saved
     retry_leaving: RetryLeaving

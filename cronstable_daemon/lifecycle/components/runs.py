@@ -18,11 +18,11 @@ from cronstable_daemon.engine.recovery.survivors import ProcessAdopter
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.reporting.cluster_events import ClusterEvents
 from cronstable_daemon.engine.reporting.groups import AlertGrouper
-from cronstable_daemon.engine.reporting.held_copier import HeldCopier
 from cronstable_daemon.engine.reporting.incidents import IncidentStore
 from cronstable_daemon.engine.reporting.lost_groups import LostGroupFinder
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
+from cronstable_daemon.engine.reporting.suppressed_copier import SuppressedCopier
 from cronstable_daemon.engine.reporting.unreported import UnreportedFinder
 from cronstable_daemon.engine.runs.command import RunTools
 from cronstable_daemon.engine.runs.executor import RunExecutor
@@ -149,7 +149,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         advisers=parts.advisers,
         host=parts.daemon_host,
     )
-    parts.held_copier = HeldCopier(
+    parts.suppressed_copier = SuppressedCopier(
         loaded=parts.loaded_config,
         state=parts.state_client,
         copy=parts.node_copy,

@@ -229,7 +229,7 @@ async def test_a_retry_that_is_not_due_yet_may_have_been_started_by_hand():
 
 @pytest.mark.parametrize("is_retried", [True, False], ids=["retry", "wait"])
 @virtual
-async def test_work_that_a_pause_in_the_dump_holds_back_may_have_run(is_retried):
+async def test_work_that_a_pause_in_the_dump_delays_may_have_run(is_retried):
     paused, jobs = "invoice" if is_retried else "charge", (each | {"onPaused": "repair"} for each in BILLING)
     async with Company(*jobs, bad=[("invoice", 0)] if is_retried else []).running() as site:
         node, _ = await site.start_all()

@@ -198,19 +198,19 @@ async def test_a_later_record_in_a_jobs_stream_ends_the_pause_of_a_pattern():
 )
 @virtual
 async def test_a_change_for_several_jobs_outlasts_many_later_ones_for_other_jobs(hold, release, shown, count):
-    held = [f"held-{index}" for index in range(count)]
-    jobs = (make_job(name, "0 0 1 1 *") for name in (*held, "deployed-1", "deployed-2"))
+    listed = [f"listed-{index}" for index in range(count)]
+    jobs = (make_job(name, "0 0 1 1 *") for name in (*listed, "deployed-1", "deployed-2"))
     async with Fleet(*jobs, state="local").running() as fleet:
         node = await fleet.start()
-        await node.do(hold((), ("held-*",), HOUR))
-        await node.do(release(tuple(held[:2]), ()))
+        await node.do(hold((), ("listed-*",), HOUR))
+        await node.do(release(tuple(listed[:2]), ()))
         for _ in range(CHANGES_KEPT + 1):
             await node.do(hold((), ("deployed-*",), HOUR))
             await node.do(release((), ("deployed-*",)))
-        assert set(getattr(node.snapshot(), shown)) == set(held[2:])
+        assert set(getattr(node.snapshot(), shown)) == set(listed[2:])
         await node.stop()
         node = await fleet.start(wait=5)
-        assert set(getattr(node.snapshot(), shown)) == set(held[2:])
+        assert set(getattr(node.snapshot(), shown)) == set(listed[2:])
 
 
 async def deploy_often(*nodes, times):
@@ -223,7 +223,7 @@ async def deploy_often(*nodes, times):
 
 def make_fleet_without_election():
     """Only the store carries the changes from node to node."""
-    return Fleet(*(make_job(name, "0 0 1 1 *") for name in ("held-1", "deployed-1")), state="shared")
+    return Fleet(*(make_job(name, "0 0 1 1 *") for name in ("listed-1", "deployed-1")), state="shared")
 
 
 @pytest.mark.slow
@@ -231,11 +231,11 @@ def make_fleet_without_election():
 async def test_a_mute_outlasts_the_changes_of_nodes_that_take_turns():
     async with make_fleet_without_election().running() as fleet:
         a, b = await start_all(fleet, "ab")
-        await a.do(MuteJobs((), ("held-*",), HOUR))
+        await a.do(MuteJobs((), ("listed-*",), HOUR))
         for index in range(8):
             await deploy_often(a, b, times=CHANGES_KEPT // 4)
             newcomer = await fleet.start(f"new-{index}", wait=20)
-            assert [set(node.snapshot().muted) for node in (a, b, newcomer)] == [{"held-1"}] * 3
+            assert [set(node.snapshot().muted) for node in (a, b, newcomer)] == [{"listed-1"}] * 3
             await newcomer.stop()
         assert len(fleet.read_stream("mutes")) < 2 * CHANGES_KEPT
 
@@ -245,12 +245,12 @@ async def test_a_mute_outlasts_the_changes_of_nodes_that_take_turns():
 async def test_a_node_that_missed_an_unmute_does_not_bring_the_mute_back():
     async with make_fleet_without_election().running() as fleet:
         a, b = await start_all(fleet, "ab")
-        await a.do(MuteJobs((), ("held-*",), HOUR))
+        await a.do(MuteJobs((), ("listed-*",), HOUR))
         await anyio.sleep(20)
         b.state_down = True
-        await a.do(UnmuteJobs((), ("held-*",)))
+        await a.do(UnmuteJobs((), ("listed-*",)))
         await deploy_often(a, times=CHANGES_KEPT)
-        assert set(b.snapshot().muted) == {"held-1"}
+        assert set(b.snapshot().muted) == {"listed-1"}
         b.state_down = False
         await anyio.sleep(120)
         assert [set(node.snapshot().muted) for node in (a, b)] == [set(), set()]

@@ -390,7 +390,7 @@ async def test_a_pause_from_the_reserve_does_not_undo_a_later_resume(command):
 
 @pytest.mark.parametrize("setup", [OnDatabase, Guide])
 @virtual
-async def test_the_runs_of_an_outage_keep_their_rows_and_their_held_reports_after_a_restart(setup):
+async def test_the_runs_of_an_outage_keep_their_rows_and_their_suppressed_reports_after_a_restart(setup):
     once = {"schedule": "0 2 8 * * * *"}
     jobs = job("fails", onFailure={"report": chat()}, **once), job("fine", alert=REPORT, onMissed="run-once", **once)
     async with setup(*jobs).running() as site:

@@ -1,4 +1,4 @@
-"""What a gossip cluster tells, starts late and holds back, case by case."""
+"""What a gossip cluster reports, starts late and leaves out, case by case."""
 
 import anyio
 import pytest

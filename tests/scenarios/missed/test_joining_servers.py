@@ -14,7 +14,13 @@ from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 from tests.terminal import type_in
 
 HELLO = {"name": "hello", "command": "hello", "schedule": "* * * * *", "alert": {"onMissed": True, **REPORT}}
-SCHEDULES = {"often": "* * * * *", "rare": "3 8 * * *", "failing": "* * * * *", "held": "* * * * *", "boot": "@reboot"}
+SCHEDULES = {
+    "often": "* * * * *",
+    "rare": "3 8 * * *",
+    "failing": "* * * * *",
+    "paused": "* * * * *",
+    "boot": "@reboot",
+}
 
 
 def list_jobs(host):
@@ -82,17 +88,17 @@ async def test_the_join_changes_nothing(way, capsys):
         if way == "merged before":
             site.merged.update("abc")
         await site.run_alone()
-        await site.type("a", "pause a.held --for 1h")
+        await site.type("a", "pause a.paused --for 1h")
         await site.type("b", "pause b.h* --for 1h")
-        await site.type("c", "pause c.held --for 1h")
+        await site.type("c", "pause c.paused --for 1h")
         if way == "into a running cluster":
             await site.up["a"].stop()
             await site.migrate("a")
             await site.boot("a")
             await anyio.sleep(20)
-            await site.type("a", "pause *.held --for 1h")
-            await site.type("a", "resume *.held")
-            await site.type("a", "pause a.held --for 1h")
+            await site.type("a", "pause *.paused --for 1h")
+            await site.type("a", "resume *.paused")
+            await site.type("a", "pause a.paused --for 1h")
         await site.wait_until(170)
         moving = sorted({*site.hosts} - site.joined)
         for host in moving:
@@ -111,7 +117,7 @@ async def test_the_join_changes_nothing(way, capsys):
         for host in site.hosts:
             assert site.list_times(f"{host}.often") == site.list_times(f"{host}.each") == [0, 60, 120, 180, 240]
             assert site.list_times(f"{host}.rare") == [180]
-            assert site.list_times(f"{host}.held") == [0, 60]
+            assert site.list_times(f"{host}.paused") == [0, 60]
             assert len(await site.up["a"].read_rows(f"{host}.often")) == 5
             said = await site.type("a", f"audit {host}.often {host}.each {host}.rare --since 1h")
             assert "All ok" in said, said

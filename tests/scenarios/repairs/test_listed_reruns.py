@@ -316,7 +316,7 @@ async def test_it_waits_for_the_children_of_a_paused_job_that_has_succeeded():
 
 
 @virtual
-async def test_it_waits_for_a_rerun_below_a_paused_job_that_holds_back_another_rerun():
+async def test_it_waits_for_a_rerun_below_a_paused_job_that_delays_another_rerun():
     jobs = job("invoice", THRICE, **EACH), job("charge", after="invoice"), job("mail", after="charge")
     async with running("alone", *jobs, failures={("invoice", 1), ("mail", 0)}) as (fleet, node):
         await fleet.wait_until(135)

@@ -67,7 +67,7 @@ async def test_a_written_interval_of_zero_sends_each_miss_at_once():
 
 
 @virtual
-async def test_a_restart_sends_the_misses_that_a_dead_daemon_had_held():
+async def test_a_restart_sends_the_misses_that_a_dead_daemon_had_grouped():
     async with make_fleet(3).running() as fleet:
         (await miss_one_run(fleet)).kill()
         await fleet.start()

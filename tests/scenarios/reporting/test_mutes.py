@@ -178,7 +178,7 @@ async def test_an_alert_that_waits_for_its_group_through_a_short_mute_is_told_on
 
 
 @virtual
-async def test_missed_runs_are_held_back_and_a_paused_job_is_told_too():
+async def test_missed_runs_are_suppressed_and_a_paused_job_is_told_too():
     async with make_site(OneMachine, job("x", 10, alert={"report": chat(), "onMissed": True})) as site:
         [node] = await site.start_all()
         await mute(node, until=900)
@@ -194,9 +194,9 @@ async def test_missed_runs_are_held_back_and_a_paused_job_is_told_too():
 
 @pytest.mark.parametrize("hook", ["alert", "onFailure"])
 @virtual
-async def test_a_page_that_is_open_closes_during_a_mute_and_a_held_one_opens_after_it(hook):
-    site = OneMachine(job("open", 0, 60, **{hook: PAGER}), job("held", 30, 300, **{hook: PAGER}))
-    site.failing = {"open", "held"}
+async def test_a_page_that_is_open_closes_during_a_mute_and_a_suppressed_one_opens_after_it(hook):
+    site = OneMachine(job("open", 0, 60, **{hook: PAGER}), job("muted", 30, 300, **{hook: PAGER}))
+    site.failing = {"open", "muted"}
     async with run_with_pager(site):
         await site.wait_until(5)
         await mute(site.running_nodes[0])
@@ -205,7 +205,7 @@ async def test_a_page_that_is_open_closes_during_a_mute_and_a_held_one_opens_aft
         await site.wait_until(END - 1)
         assert site.pages == [("open", "open"), ("open", "close")]
         await site.wait_until(310)
-        assert site.pages[2:] == [("held", "open"), ("held", "close")]
+        assert site.pages[2:] == [("muted", "open"), ("muted", "close")]
 
 
 @virtual
@@ -293,7 +293,7 @@ async def test_the_failure_mail_of_a_job_from_cron_outlasts_a_restart_while_the_
         assert list_alerts(site) == [("x", "onFailure")]
 
 
-HELD_HOOKS = {
+MUTED_HOOKS = {
     "onFailure": {"onFailure": {"report": chat()}},
     "onPermanentFailure": {"onPermanentFailure": {"report": chat()}},
     "onLate": {"onLate": {"report": chat()}, "sla": {"maxTimeSinceSuccessSeconds": 70}},
@@ -312,9 +312,9 @@ HELD_HOOKS = {
     ],
 )
 @virtual
-async def test_held_reports_outlast_their_daemon_while_the_receiver_is_down(setup, event):
-    jobs = [job(hook, 10, **keys) for hook, keys in HELD_HOOKS.items()]
-    own = job("on-one-node", 10, clusterPolicy="PreferLeader", **HELD_HOOKS["onFailure"])
+async def test_suppressed_reports_outlast_their_daemon_while_the_receiver_is_down(setup, event):
+    jobs = [job(hook, 10, **keys) for hook, keys in MUTED_HOOKS.items()]
+    own = job("on-one-node", 10, clusterPolicy="PreferLeader", **MUTED_HOOKS["onFailure"])
     async with make_site(setup, *jobs, own) as site:
         site.down = {"ops"}
         await site.start_all()
@@ -328,13 +328,13 @@ async def test_held_reports_outlast_their_daemon_while_the_receiver_is_down(setu
         if event != "death":
             await site.restart(leader)
         await site.wait_until(END + 400)
-        assert list_alerts(site) == sorted([("on-one-node", "onFailure"), *((hook, hook) for hook in HELD_HOOKS)])
+        assert list_alerts(site) == sorted([("on-one-node", "onFailure"), *((hook, hook) for hook in MUTED_HOOKS)])
 
 
 @pytest.mark.parametrize("setup", [Guide, GossipCluster])
 @virtual
-async def test_the_held_report_of_a_followers_own_job_outlasts_its_restart(setup):
-    async with make_site(setup, job("x", 10, clusterPolicy="EveryNode", **HELD_HOOKS["onFailure"])) as site:
+async def test_the_suppressed_report_of_a_followers_own_job_outlasts_its_restart(setup):
+    async with make_site(setup, job("x", 10, clusterPolicy="EveryNode", **MUTED_HOOKS["onFailure"])) as site:
         site.down = {"ops"}
         await site.start_all()
         await mute(await site.wait_for_leader())
@@ -349,7 +349,7 @@ async def test_the_held_report_of_a_followers_own_job_outlasts_its_restart(setup
 @pytest.mark.parametrize("restarts", [False, True])
 @virtual
 async def test_a_breach_is_told_after_an_outage_of_its_receiver(restarts):
-    async with make_site(OneMachine, job("x", 10, **HELD_HOOKS["onLate"])) as site:
+    async with make_site(OneMachine, job("x", 10, **MUTED_HOOKS["onLate"])) as site:
         site.down = {"ops"}
         [node] = await site.start_all()
         await site.wait_until(300)

@@ -172,7 +172,7 @@ async def test_a_run_during_an_outage_is_marked_afterwards_under_the_same_job_se
 
 
 @virtual
-async def test_a_mark_that_hangs_or_raises_does_not_hold_back_prefer_leader_jobs():
+async def test_a_mark_that_hangs_or_raises_does_not_delay_prefer_leader_jobs():
     async def mark(job):
         if job == "job":
             await anyio.sleep_forever()

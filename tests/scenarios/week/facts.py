@@ -140,12 +140,12 @@ async def muted(job):
     return classify(await list_muted_messages(job), kept=([], ["failing"]), lost=(["failing"], ["failing"]))
 
 
-@fact("an alert that a mute holds", schedule=at(0), alert=REPORT)
+@fact("a suppressed alert", schedule=at(0), alert=REPORT)
 async def muted_alert(job):
     return classify(await list_muted_messages(job), kept=([], ["failing"]), lost=([], []))
 
 
-@fact("a hook that a mute holds", schedule=at(0), onFailure=PAGER)
+@fact("a suppressed hook", schedule=at(0), onFailure=PAGER)
 async def muted_hook(job):
     return classify(await list_muted_messages(job), kept=([], ["onFailure"]), lost=([], []))
 

@@ -33,8 +33,8 @@ alert.afterFailures            | kept     lost    kept    kept   kept      kept 
 an alert's recovery            | kept     kept    kept    kept   kept      kept    kept
 alert.repeatAfter              | kept     kept    kept    kept   kept      kept    kept
 a mute                         | kept     kept    kept    kept   kept      kept    kept
-an alert that a mute holds     | kept     kept    kept    kept   kept      kept    kept
-a hook that a mute holds       | kept     kept    kept    kept   kept      kept    kept
+a suppressed alert             | kept     kept    kept    kept   kept      kept    kept
+a suppressed hook              | kept     kept    kept    kept   kept      kept    kept
 monitor.untilRepaired          | kept     lost    kept    kept   kept      kept    kept
 the metric of the last success | kept     kept    lost    kept   kept      lost    kept
 that a cron line was told      | kept     kept    -       kept   kept      told    kept

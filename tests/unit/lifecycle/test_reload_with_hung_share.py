@@ -79,7 +79,7 @@ def test_an_edit_applies_and_the_hung_files_count_as_unchanged(share, load, writ
     run_virtual(play)
 
 
-def test_a_start_holds_back_only_the_jobs_of_an_unread_calendar(share, load, write):
+def test_a_start_leaves_out_only_the_jobs_of_an_unread_calendar(share, load, write):
     async def play():
         with share.hanging():
             first, reloader = await start(load)

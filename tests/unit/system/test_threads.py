@@ -194,16 +194,16 @@ async def test_a_queued_call_is_freed_when_its_caller_times_out() -> None:
 
     lanes, release = ThreadLanes(), threading.Event()
     await hang_calls(lanes, release)
-    held = []
+    references = []
     for _ in range(5):
         payload = Payload()
-        held.append(weakref.ref(payload))
+        references.append(weakref.ref(payload))
         with pytest.raises(TimeoutError):
             await lanes.run(partial(id, payload), timeout=0.01, lane="mount")
     del payload
     gc.collect()
     # The last failure is remembered by the event loop until the next one.
-    assert [ref() for ref in held[:-1]] == [None] * 4
+    assert [ref() for ref in references[:-1]] == [None] * 4
     release.set()
 
 

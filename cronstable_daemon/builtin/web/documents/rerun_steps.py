@@ -42,15 +42,15 @@ def judge_start(step: RerunStepJson, batch: RerunBatchJson, dry_runs: Sequence[R
 
 
 def judge_progress(step: RerunStepJson, started: Started, dry_run: RerunsJson) -> RerunProgressJson:
-    """Return how a rerun has ended, or what it waits for. It does not wait for the jobs that a pause holds back."""
+    """Return how a rerun has ended, or what it waits for. It does not wait for the jobs that a pause delays."""
     known = {
         (each["job"], each["scheduled_at"]): each for each in (*dry_run["occurrences"], *dry_run.get("spared", ()))
     }
     items = [known[key] for key in started.times if key in known]
     rows = [_describe_row(each, dry_run.get("node", "")) for each in items]
-    held = step.get("paused", {}).get(dry_run["job"], ())
+    paused = step.get("paused", {}).get(dry_run["job"], ())
     for row in rows:
-        if row["status"] == "pending" and row["job"] not in held:
+        if row["status"] == "pending" and row["job"] not in paused:
             return {"ended": [], "left_out": [], "waiting": row, "next": [step]}
     if items and _is_unrecorded(started, items[0]):
         rows[0]["text"] = _UNRECORDED

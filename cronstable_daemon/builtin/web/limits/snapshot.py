@@ -55,7 +55,7 @@ class SnapshotLimiter:
             fields["fleet"] = self._limit_fleet(whole.fleet)
         if whole.plugin_faults:
             fields["plugin_faults"] = (f"a plugin cannot be used; {HIDDEN_ERROR}",)
-        # The plan of a repair must know which descendants a pause holds back, and `why` names an ancestor's pause.
+        # The plan of a repair must know which descendants a pause delays, and `why` names an ancestor's pause.
         paused = {name: each for name, each in whole.paused.items() if name in self._hidden}
         undelivered = tuple(each for each in whole.undelivered if each.job and each.job in limit)
         return HostSnapshot(

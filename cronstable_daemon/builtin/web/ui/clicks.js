@@ -11,7 +11,7 @@ export function holdClicks(element = document.documentElement) {
   timers.set(element, setTimeout(release, HOLD_MS));
 }
 
-// A held click must not take the focus either.
+// An ignored click must not take the focus either.
 document.addEventListener("mousedown", (event) => {
   if (event.target.closest("[data-settling]")) event.preventDefault();
 });

@@ -388,7 +388,7 @@ export class JobsView {
     const [state, name, schedule, , , recent, actions] = element.children;
     element.className = `row is-${getLook(job.state).tone}`;
     element.classList.toggle("dimmed", job.state === "disabled");
-    element.classList.toggle("held", job.state === "waiting");
+    element.classList.toggle("delayed", job.state === "waiting");
     state.firstChild.hidden = !this.#model.rights.mayControl;
     setChildren(state.lastChild, renderChip(job.state));
     const command = this.#model.rights.seesOnlyState ? null : job.command;

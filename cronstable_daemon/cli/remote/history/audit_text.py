@@ -137,7 +137,7 @@ def format_incident(row: IncidentJson, reach: Reach, show_time: _FormatTime = fo
 
 
 def format_muted(account: AuditJson | ToRepairJson) -> Iterator[str]:
-    """Yield the jobs with undone work whose alerts a mute holds back."""
+    """Yield the jobs with undone work whose alerts a mute suppresses."""
     if names := account.get("muted"):
         yield sanitize(f"muted, so no alert is sent for now: {format_names(names, MAX_MUTED_NAMED)}")
 

@@ -29,7 +29,7 @@ OUTAGE_TIME: Final[Seconds] = 60.0
 """How long a request is repeated while the node or its store does not answer."""
 REFUSAL_TIME: Final[Seconds] = 10.0
 """How long a refused start is repeated. The cause may pass, such as a run that has only just started."""
-HELD_POLL: Final[Seconds] = 2.0
+ADMISSION_POLL: Final[Seconds] = 2.0
 """The delay before a start is retried that an admission rule refused, as for a full pool. There is no retry limit."""
 LOST_TIME: Final[Seconds] = 120.0
 """How long a run may be neither active nor in the history. The row of a lost node's run arrives within this time."""
@@ -108,7 +108,7 @@ class Backfill:
         self._flights: dict[EpochSeconds, _Flight] = {}
         self._newest: RunRowJson | None = None
         self._refused_since: float | None = None
-        self._began = self._held_until = timer.now()
+        self._began = self._not_before = timer.now()
         self.is_stopped = False
 
     def run(self, times: Iterable[EpochSeconds]) -> Iterator[Event]:
@@ -169,7 +169,7 @@ class Backfill:
         if self._plan.exclusive and tracker.is_busy:
             self._refused_since = None
             return Event(at, Step.WAITING, "waiting for another run of the job to end")
-        return None if now < self._held_until else self._start(at, now)
+        return None if now < self._not_before else self._start(at, now)
 
     def _start(self, at: EpochSeconds, now: float) -> Event | None:
         """Ask the node to start an occurrence. Return None if there is nothing to show yet."""
@@ -188,7 +188,7 @@ class Backfill:
                 raise
             if error.document.get("admission") == "wait":
                 self._refused_since = None
-                self._held_until = self._timer.now() + HELD_POLL
+                self._not_before = self._timer.now() + ADMISSION_POLL
                 return Event(at, Step.WAITING, str(error.refusal.values.get("cause", "")))
             self._refused_since = self._refused_since or now
             if now < self._refused_since + REFUSAL_TIME:
@@ -240,7 +240,7 @@ class Backfill:
         if tracker.expects_retry(at, now):
             return Event(at, Step.WAITING, f"{_describe(run)}; waiting for a retry")
         if flight.is_own:
-            note = "; the job is paused, which holds back retries" if tracker.is_paused else ""
+            note = "; the job is paused, which delays retries" if tracker.is_paused else ""
             return self._end(Event(at, Step.FAILED, _describe(run) + note))
         # The backfill has only joined this failed run, so the occurrence still gets a start of its own.
         del self._flights[at]

@@ -113,7 +113,7 @@ class RunTracker:
 
     @property
     def is_paused(self) -> bool:
-        """True if the job is paused, which holds back its retries."""
+        """True if the job is paused, which delays its retries."""
         return bool(self._entry.get("paused"))
 
     def get_finished(self, run_id: str) -> Run | None:

@@ -60,14 +60,14 @@ class AdmissionQueue:
     """Holds the waiting attempts, and admits them oldest first.
 
     ``statuses`` knows the occurrences that have no attempt in the queue or in ``occupancy``.
-    ``find_hold`` returns a wait for an attempt that must not start now, whatever the rules say.
+    ``find_host_wait`` returns a wait for an attempt that must not start now, whatever the rules say.
     ``on_error`` is called when a rule raises an error.
     """
 
     def __init__(
         self,
         statuses: ParentStatusTracker,
-        find_hold: Callable[[Waiter], Admission | None],
+        find_host_wait: Callable[[Waiter], Admission | None],
         on_error: Callable[[str, Job, BaseException], None],
         names: JobNames | None = None,
     ) -> None:
@@ -84,7 +84,7 @@ class AdmissionQueue:
         """The occurrences whose wait has ended because no job has their name. A backlog's times are not among them."""
         self.version = 0
         """Grows whenever what ``list_waiting`` or ``describe_pools`` return may have changed."""
-        self._find_hold = find_hold
+        self._find_host_wait = find_host_wait
         self._on_error = on_error
         self._order: dict[str, int] = {}
         self._waiters: dict[ActiveAttempt, Waiter] = {}
@@ -94,7 +94,7 @@ class AdmissionQueue:
         self._stale: dict[Waiter, None] = {}
         self._heap: list[tuple[tuple[float, int, int], Waiter]] = []  # the stale waiters
         self._waited: dict[str, tuple[int, Seconds]] = {}  # by pool
-        self._held_by_job: Counter[str] = Counter()  # the waiters that are held back
+        self._waiting_by_job: Counter[str] = Counter()  # the waiters that have a reason to wait
         self._piled_up: Counter[str] = Counter()  # by wait group: those beyond the first of each job
         self._serial = 0
         self._alarm = math.inf
@@ -108,9 +108,9 @@ class AdmissionQueue:
         self.former_parents = {}
         self._order = {name: order for order, name in enumerate(jobs) if name in rules.by_job}
         self._waited = {pool: totals for pool, totals in self._waited.items() if pool in rules.limits}
-        self._held_by_job = +self._held_by_job  # The plus drops the jobs whose count is 0.
+        self._waiting_by_job = +self._waiting_by_job  # The plus drops the jobs whose count is 0.
         self._piled_up = Counter()
-        for name, count in self._held_by_job.items():
+        for name, count in self._waiting_by_job.items():
             self._piled_up[rules.find_group(name)] += count - 1
         for waiter in self._waiters.values():
             self._note_former_parents(waiter)
@@ -318,7 +318,7 @@ class AdmissionQueue:
         if (answer := self._check_host(waiter, ruling, view)) is None:
             return
         if isinstance(answer, Admission):
-            self._hold(waiter, answer, view.reads, now)
+            self._let_wait(waiter, answer, view.reads, now)
             reason = Reason.QUEUED if answer is TURN and waiter.is_queued else Reason.WAITING
             answer = _check_deadlines(waiter, now) or _explain(Verdict.DEFER, reason, answer.reason)
         elif answer is ADMITTED:
@@ -339,7 +339,7 @@ class AdmissionQueue:
         waiter.on_answer(waiter, answer)
 
     def _check_host(self, waiter: Waiter, answer: Admission | Decision, view: View) -> Admission | Decision | None:
-        """Add the host's own reasons to wait to the rules' answer: a hold, and an active run of the same job.
+        """Add the host's own reasons to wait to the rules' answer: ``find_host_wait``, and a run of the same job.
 
         Return None during a look at the other nodes. That is no wait, so nothing is recorded.
         """
@@ -349,17 +349,17 @@ class AdmissionQueue:
         if answer is not ADMITTED and not waits_for_pool:
             return answer
         # A retry's sequence handles a pause.
-        hold = None if waiter.request.trigger is Trigger.RETRY else self._find_hold(waiter)
-        must_look = answer is ADMITTED and hold is None and waiter.is_unclaimed
+        host_wait = None if waiter.request.trigger is Trigger.RETRY else self._find_host_wait(waiter)
+        must_look = answer is ADMITTED and host_wait is None and waiter.is_unclaimed
         if must_look and (found := self._check_elsewhere(waiter, sighting, view)) is not ADMITTED:
             return found
         active = self.list_ahead(waiter.request, is_local=waiter.is_local)
         waiter.overlaps = waiter.overlaps and bool(active)
-        if hold is not None:
-            # The attempt leaves its pool's queue, so that it holds up no other job. Only a pause resets its deadline.
-            if hold.timeout is None:
+        if host_wait is not None:
+            # The attempt leaves its pool's queue, so that it blocks no other job. Only a pause resets its deadline.
+            if host_wait.timeout is None:
                 waiter.deadline = None
-            return hold
+            return host_wait
         if not active or self._may_start_beside(waiter, active):
             return answer
         return self._check_overlap(waiter, answer, view)
@@ -439,9 +439,9 @@ class AdmissionQueue:
         return is_queued or len(self.occupancy.list_job(job, is_local=True)) > 1
 
     def _check_capacity(self, job: str) -> Decision | None:
-        if self._held_by_job[job] > MAX_WAITING_PER_JOB:
+        if self._waiting_by_job[job] > MAX_WAITING_PER_JOB:
             return explain_overflow(f"{MAX_WAITING_PER_JOB} attempts of this job wait already")
-        if self._held_by_job[job] > 1:
+        if self._waiting_by_job[job] > 1:
             group = self.rules.find_group(job)
             if self._piled_up[group] > MAX_WAITING:
                 return explain_overflow(f"{MAX_WAITING:,} attempts wait already behind {group}")
@@ -485,7 +485,7 @@ class AdmissionQueue:
         parents = [view.awaited[name] for name in view.applied.scope.parents if name in view.awaited]
         return find_idle_ancestor(job.name, parents, self.statuses.results, self.rules, self.jobs)
 
-    def _hold(self, waiter: Waiter, wait: Admission, reads: set[Topic], now: float) -> None:
+    def _let_wait(self, waiter: Waiter, wait: Admission, reads: set[Topic], now: float) -> None:
         waiter.has_waited = True
         if wait.timeout is not None and wait.timeout < math.inf:
             waiter.deadline = min(now + wait.timeout, waiter.deadline or math.inf)
@@ -507,9 +507,9 @@ class AdmissionQueue:
         for topic in reads - waiter.reads:
             self._readers.setdefault(topic, {})[waiter] = None
         if waiter.wait is None and wait is not None:
-            self._count_held(waiter.key.job, +1)
+            self._count_waiting(waiter.key.job, +1)
         elif waiter.wait is not None and wait is None:
-            self._count_held(waiter.key.job, -1)
+            self._count_waiting(waiter.key.job, -1)
         if wait != waiter.wait:
             self.version += 1
         left = waiter.queue
@@ -526,11 +526,11 @@ class AdmissionQueue:
         if waiter.queue is not None:
             bisect.insort(self._queues.setdefault(waiter.queue, []), waiter, key=_get_rank)
 
-    def _count_held(self, job: str, step: int) -> None:
+    def _count_waiting(self, job: str, step: int) -> None:
         """Count one waiting attempt more or less. A job's only waiting attempt does not count as piled up."""
-        before = self._held_by_job[job]
+        before = self._waiting_by_job[job]
         after = before + step
-        self._held_by_job[job] = after
+        self._waiting_by_job[job] = after
         if before and after:
             self._piled_up[self.rules.find_group(job)] += step
 
@@ -551,7 +551,7 @@ class AdmissionQueue:
     # -- for display --------------------------------------------------------------------------------------------------
 
     def list_waiting(self) -> Iterator[WaitingAttempt]:
-        """Yield the attempts that a rule holds back, oldest first."""
+        """Yield the attempts that a rule delays, oldest first."""
         for waiter in self.waiters:
             head = self._get_head(waiter)
             if head.wait is not None:

@@ -31,12 +31,12 @@ class ParentStatusTracker:
         """The wanted times that no row has, and that the job's schedule did not have either when they passed."""
         self.stored_times: dict[ParentOccurrence, set[EpochSeconds]] = {}
         """The scheduled times in the rows that the lookup of an occurrence has read."""
-        self._held: set[ParentOccurrence] = set()
+        self._kept_pending: set[ParentOccurrence] = set()
         self._final: dict[ParentOccurrence, OccurrenceStatus] = {}
 
     def find(self, job: str, at: EpochSeconds) -> OccurrenceStatus:
         """Return the status of an occurrence that has no waiting or active attempt."""
-        if (job, at) in self._held:
+        if (job, at) in self._kept_pending:
             return OccurrenceStatus.PENDING
         result = self.results.get(job, at)
         if result is not None and result.outcome is Outcome.SUCCESS:
@@ -45,13 +45,13 @@ class ParentStatusTracker:
             self.wanted[job, at] = None
         return self._final.get((job, at), OccurrenceStatus.PENDING)
 
-    def hold(self, job: str, at: EpochSeconds) -> None:
+    def keep_pending(self, job: str, at: EpochSeconds) -> None:
         """Treat a skipped occurrence as pending until ``release``. It may still get another attempt."""
-        self._held.add((job, at))
+        self._kept_pending.add((job, at))
 
     def release(self, job: str, at: EpochSeconds) -> None:
-        """Undo ``hold``."""
-        self._held.discard((job, at))
+        """Undo ``keep_pending``."""
+        self._kept_pending.discard((job, at))
 
     def list_times(self, job: str, wanted: EpochSeconds) -> Iterable[EpochSeconds]:
         """Return the job's times that have a result in memory, or in the rows that were read for ``wanted``."""

@@ -57,7 +57,7 @@ type ClaimKey = tuple[str, EpochSeconds, int]
 class Admitter(Protocol):
     """The part of ``AdmissionController`` that the sweep needs."""
 
-    def may_hold(self, job: Job) -> bool: ...
+    def may_delay(self, job: Job) -> bool: ...
     def is_paused(self, job: Job) -> bool: ...
     def update(self) -> None: ...
     def has_capacity(self, job: str, planned: Sequence[str]) -> bool: ...
@@ -68,7 +68,7 @@ class LocalFacts(Struct, frozen=True):
 
     occupied: Callable[[str], bool]  # whether a run of the job is active or queued here
     paused: Callable[[Job, EpochSeconds], bool]  # whether the scheduled time is in a pause
-    held: frozenset[str]  # the jobs that wait for the takeover of their last run
+    awaiting_takeover: frozenset[str]  # the jobs that wait for the takeover of their last run
     admissions: Admitter
 
 
@@ -191,7 +191,7 @@ class PendingClaims:
             waiting=_find_oldest(rest, session.state.ledger),
             durable=session.durable,
             expired=session.find_expired(now.wall),
-            unresolved=_find_held_returns(session, now),
+            unresolved=_find_waiting_returns(session, now),
         )
 
         if wants.starts:
@@ -203,7 +203,7 @@ class PendingClaims:
                 return True
             if session.jobs[name].options.concurrency_policy is ConcurrencyPolicy.ALLOW:
                 return False
-            is_waiting = name in facts.held or any(start.job == name for start in left.starts)
+            is_waiting = name in facts.awaiting_takeover or any(start.job == name for start in left.starts)
             return is_waiting or facts.occupied(name) or session.handover.runs_elsewhere(name, now.boot)
 
         repeats: list[str] = []
@@ -266,16 +266,16 @@ class PendingClaims:
         """Return the answers to the sweep's questions about this process and the handover notes."""
         jobs = session.jobs
 
-        def is_held(name: str) -> bool:
+        def is_uncertain(name: str) -> bool:
             """Return True if it is not known yet whether the job's last run is still going."""
-            return name in facts.held or session.handover.is_awaiting_refresh(jobs[name], now.boot)
+            return name in facts.awaiting_takeover or session.handover.is_awaiting_refresh(jobs[name], now.boot)
 
         return LocalChecks(
             paused=lambda name, at: facts.paused(jobs[name], at),
-            blocked=lambda name: not is_held(name) and _is_blocked(jobs[name], session, facts, now),
-            waits=lambda name: is_held(name) or session.handover.is_awaiting_cancel(jobs[name], now.boot),
+            blocked=lambda name: not is_uncertain(name) and _is_blocked(jobs[name], session, facts, now),
+            waits=lambda name: is_uncertain(name) or session.handover.is_awaiting_cancel(jobs[name], now.boot),
             started=self._has_run_unclaimed,
-            has_rules=lambda name: facts.admissions.may_hold(jobs[name]),
+            has_rules=lambda name: facts.admissions.may_delay(jobs[name]),
             is_waiting=session.waits.has,
             is_behind=lambda name, at: any(check(jobs[name], at) for check in self.backlog_checks),
             has_gap=lambda name: session.gaps.holds(jobs[name], session.state),
@@ -291,7 +291,8 @@ class PendingClaims:
         """Return the requested catch-ups that can be claimed now. The others wait for a run or a pause to end."""
         starts = []
         for name, at, attempt in self._list_open_requests(session, Cause.MISSED):
-            if (job := session.jobs.get(name)) is None or name in facts.held or session.gaps.is_skipping(name, at):
+            job = session.jobs.get(name)
+            if job is None or name in facts.awaiting_takeover or session.gaps.is_skipping(name, at):
                 continue
             # A catch-up replaces no run.
             is_behind = is_exclusive(job) and session.handover.runs_elsewhere(name, now.boot)
@@ -488,7 +489,7 @@ def _follows_former_leader(session: Session, name: str, now: Instant) -> bool:
     return job is not None and (handover.is_awaiting_cancel(job, now.boot) or handover.is_blocked(job, now.boot))
 
 
-def _find_held_returns(session: Session, now: Instant) -> frozenset[str]:
+def _find_waiting_returns(session: Session, now: Instant) -> frozenset[str]:
     """Return the run ids of the returned claims that wait for an earlier run of their job on a former leader."""
     returned = session.find_returned().items()
     return frozenset(run for run, (name, _) in returned if _follows_former_leader(session, name, now))

@@ -40,7 +40,7 @@ class _ForeignPlan(Struct):
         """Add a resolved claim that has no logged start.
 
         A start that is known now gets logged. Otherwise the state machine itself skips or repeats the claim, and it is
-        only held back while its repeat has no permit.
+        only delayed while its repeat has no permit.
         """
         if fate is not Fate.MAY_HAVE_STARTED:
             self.spawned.add(run_id)
@@ -66,7 +66,7 @@ class RunTracker:
         self.outcomes = ResultTracker()
         self.ruled: frozenset[str] = frozenset()  # jobs with an admission rule
         self.pools: dict[str, tuple[str, ...]] = {}  # by run id: the pools of the local runs that a leader must count
-        self._held: dict[str, RunResult] = {}  # ends that may not be logged yet; their runs count as running
+        self._postponed: dict[str, RunResult] = {}  # ends that may not be logged yet; their runs count as running
         self._logged: OrderedDict[str, RunResult] = OrderedDict()
         self._is_urgent = False
         self._announced: dict[str, int] = {}
@@ -88,7 +88,7 @@ class RunTracker:
         """Record the result of a run that was passed to ``begin``. Other runs are ignored."""
         if run_id in self.running:
             del self.running[run_id]
-            self._held.pop(run_id, None)
+            self._postponed.pop(run_id, None)
             self.results[run_id] = result
 
     def knows(self, run_id: str) -> bool:
@@ -97,29 +97,29 @@ class RunTracker:
 
     def has_result(self, run_id: str, handover: Handover) -> bool:
         """Return True if this process or a handover note has the end of a claimed run, and it is no interruption."""
-        end = self.results.get(run_id) or self._held.get(run_id) or handover.results.get(run_id)
+        end = self.results.get(run_id) or self._postponed.get(run_id) or handover.results.get(run_id)
         return end is not None and not end.is_interrupted
 
     def iter_ends(self) -> Iterator[str]:
         """Iterate over the runs whose end is to be logged. An interrupted run's claim stays open for its repeat."""
         return (run for run, end in self.results.items() if not end.is_interrupted)
 
-    def hold(self, run_id: str) -> bool:
-        """Keep an end that was just passed to ``end`` out of the log, until ``release``. Return True if it is held."""
+    def postpone(self, run_id: str) -> bool:
+        """Keep an end that was just passed to ``end`` out of the log, until ``release``. Return True if it waits."""
         if run_id in self.results:
-            self._held[run_id] = self.results.pop(run_id)
+            self._postponed[run_id] = self.results.pop(run_id)
             self.begin(run_id)
-        return run_id in self._held
+        return run_id in self._postponed
 
     @property
-    def holds_all(self) -> bool:
-        """Whether some ends are held, and no other run is active."""
-        return 0 < len(self._held) == len(self.running)
+    def has_only_postponed(self) -> bool:
+        """Whether some ends are postponed, and no other run is active."""
+        return 0 < len(self._postponed) == len(self.running)
 
     def release(self, run_id: str, *, is_urgent: bool) -> None:
-        """Let a held end be logged. An urgent one does not wait for others."""
-        if run_id in self._held:
-            self.end(run_id, self._held[run_id])
+        """Let a postponed end be logged. An urgent one does not wait for others."""
+        if run_id in self._postponed:
+            self.end(run_id, self._postponed[run_id])
             self._is_urgent = self._is_urgent or is_urgent
 
     def count_announcement(self) -> None:
@@ -137,7 +137,7 @@ class RunTracker:
         if self._is_urgent and has_ends:
             return -math.inf
         starts_due = math.inf if state.spawned_at is None else state.spawned_at + FLUSH_AFTER
-        if self.holds_all:
+        if self.has_only_postponed:
             # These starts are logged with their ends, which follow soon.
             starts_due = math.inf
         starts_due = min(starts_due, self._confirmations_due)

@@ -265,7 +265,7 @@ class _SweepChoices:
         """Put the starts in the order that ``sweep`` describes, and apply the limit on late ones."""
         several, order = self._several, self._order
         waiting_jobs = set(filter(self._local.waits, order))
-        held = [start for start in self._starts if start.job in waiting_jobs]
+        waiting = [start for start in self._starts if start.job in waiting_jobs]
         starts = [start for start in self._starts if start.job not in waiting_jobs]
         starts.sort(key=lambda start: (start.late, start.job in several, start.at, order[start.job]))
         on_time = [start for start in starts if not start.late]
@@ -275,7 +275,7 @@ class _SweepChoices:
         if self._local.has_starts_left:
             # The late starts of jobs with one due occurrence move to the front.
             first.sort(key=lambda start: not start.late or start.job in several)
-        left = [start.at for start in (*later, *held)] + [skip.at for skip in self._skips]
+        left = [start.at for start in (*later, *waiting)] + [skip.at for skip in self._skips]
         return SweepResult(
             tuple(first),
             tuple(self._skips),

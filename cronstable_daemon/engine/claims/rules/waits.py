@@ -1,4 +1,4 @@
-"""Keeps the occurrences that admission rules hold back, so that the next leader finds them. See the rule ``waits``."""
+"""Keeps the occurrences that admission rules delay, so that the next leader finds them. See the rule ``waits``."""
 
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence

@@ -30,7 +30,7 @@ class StoredProgress(Struct, frozen=True):
     """How far a job's occurrences were decided before, according to its checkpoint and the job-set snapshot."""
 
     checkpoint: Checkpoint
-    is_held: bool  # this node already maintains the checkpoint, so it shows nothing about other daemons
+    is_adopted: bool  # this node already maintains the checkpoint, so it shows nothing about other daemons
     through: EpochSeconds | None  # the time up to which another daemon has decided, if the checkpoint shows that
     presence: Presence
     downtime: TimeRange | None  # the undecided gap before this daemon's start, if an occurrence falls into it
@@ -71,7 +71,7 @@ class GapDecider:
     def decide(self, job: Job, past: KnownOccurrences, progress: StoredProgress) -> None:
         """Decide an unfinished catch-up, the downtime and the late gaps. The checkpoint is written once, at the end."""
         with self._checkpoints.adopt(job, progress.checkpoint, self._due.get_loaded_at(job.name)):
-            if not progress.is_held:
+            if not progress.is_adopted:
                 past = self._continue_catch_up(job, past, progress)
             if progress.downtime is not None:
                 self._decide_downtime(job, progress.downtime, past, progress)
@@ -140,7 +140,7 @@ class GapDecider:
 
     def skip_late(self, job: Job, past: KnownOccurrences) -> None:
         """Skip the late gaps of a job without ``onMissed``, while nothing is known of earlier daemons."""
-        unknown = StoredProgress(NO_CHECKPOINT, is_held=False, through=None, presence=Presence(), downtime=None)
+        unknown = StoredProgress(NO_CHECKPOINT, is_adopted=False, through=None, presence=Presence(), downtime=None)
         self._decide_late(job, past, unknown, window=None)
 
     def _decide_late(self, job: Job, past: KnownOccurrences, progress: StoredProgress, window: Window | None) -> None:

@@ -71,7 +71,7 @@ class LateGapCollector:
             self.add_late(Missed(job, at, at))
             self._catch_up.hurry(job.name)
             return True
-        is_behind = self._checkpoints.is_held(job.name) and self._catch_up.is_behind(job, at)
+        is_behind = self._checkpoints.is_adopted(job.name) and self._catch_up.is_behind(job, at)
         return is_behind and self._catch_up.add_to_backlog(job, [at])
 
     def follow_step_back(self, wall: float, step: Seconds) -> None:

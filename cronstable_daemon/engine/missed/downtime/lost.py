@@ -44,7 +44,7 @@ class LostTimesDecider:
 
     def decide_lost(self, job: Job, lost: LostTimes) -> bool:
         """Decide the times that the peers have left. Return False, and do nothing, while other gaps come first."""
-        needs_checkpoint = has_checkpoint(job) and not self._checkpoints.is_held(job.name)
+        needs_checkpoint = has_checkpoint(job) and not self._checkpoints.is_adopted(job.name)
         if not self._gaps.is_decided(job.name) or (needs_checkpoint and self._scopes.is_cluster_wide(job)):
             return False
         until = max((gap.until for gap in (*lost.unstarted, *lost.only_missed, *lost.unknown)), default=0)

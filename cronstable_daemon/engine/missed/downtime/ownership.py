@@ -86,7 +86,7 @@ class OwnershipWatch:
             return
         decision = self._gate.check_leadership(job)
         if decision.verdict is Verdict.RUN:
-            if has_gap or not self._checkpoints.is_held(name):
+            if has_gap or not self._checkpoints.is_adopted(name):
                 self._gaps.queue_visit(name)
             return
         self._checkpoints.release(name)

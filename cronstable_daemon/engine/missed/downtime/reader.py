@@ -48,7 +48,7 @@ class ProgressReader:
         if (checkpoint := await self._checkpoints.read(job)) is None:
             return False
         progress = self._find_progress(job, checkpoint, was_down=was_down)
-        if progress.downtime is not None or (checkpoint.backlog and not progress.is_held):
+        if progress.downtime is not None or (checkpoint.backlog and not progress.is_adopted):
             progress = replace(progress, forgot_until=await self._forgotten.read_end())
         if progress.downtime is not None:
             progress = replace(progress, window=await self._restart_window.find_after_restart(job))
@@ -56,11 +56,11 @@ class ProgressReader:
             progress = replace(progress, cron_until=await self._advisers.cron.find_end(job))
         past = await self._read_past(job, runs, progress)
         # A reload or an election may have happened during the reads.
-        has_changed = self._gate.jobs.get(name) is not job or self._checkpoints.is_held(name) != progress.is_held
+        has_changed = self._gate.jobs.get(name) is not job or self._checkpoints.is_adopted(name) != progress.is_adopted
         if past is None or has_changed:
             return False
         if self._owns(job):
-            if progress.is_held:
+            if progress.is_adopted:
                 # The checkpoint may have advanced meanwhile.
                 progress = replace(progress, checkpoint=await self._checkpoints.read(job) or checkpoint)
             self._decider.decide(job, past, progress)
@@ -76,19 +76,19 @@ class ProgressReader:
 
     def _find_progress(self, job: Job, checkpoint: Checkpoint, *, was_down: bool) -> StoredProgress:
         """Compare the checkpoint with the job-set snapshot. ``was_down``: the job's downtime is not decided yet."""
-        is_held = self._checkpoints.is_held(job.name)
-        through = None if is_held else self._snapshots.find_through(job, checkpoint)
+        is_adopted = self._checkpoints.is_adopted(job.name)
+        through = None if is_adopted else self._snapshots.find_through(job, checkpoint)
         presence = self._snapshots.find(job, through) if job.name in self._due else Presence()
         until = self._due.get_downtime_end(job.name)
         downtime = TimeRange(presence.after, until) if was_down and presence.after is not None else None
         if downtime is not None and not has_occurrence(job.schedule, downtime):
             downtime = None
-        return StoredProgress(checkpoint, is_held, through, presence, downtime)
+        return StoredProgress(checkpoint, is_adopted, through, presence, downtime)
 
     async def _read_past(self, job: Job, runs: RunsSnapshot, progress: StoredProgress) -> KnownOccurrences | None:
         """Return which times of the job's gaps have a run or a row, or None if the store did not answer."""
         wanted = [] if progress.downtime is None else [progress.downtime]
-        if not progress.is_held:
+        if not progress.is_adopted:
             wanted += progress.checkpoint.list_unfinished()
         if self._decider.late_gaps_need_history(job, progress):
             wanted += self._gaps.get_late(job.name)

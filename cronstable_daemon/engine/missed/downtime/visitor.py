@@ -24,7 +24,7 @@ from cronstable_daemon.engine.state.client import StateClient
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class JobVisitor:
-    """Holds a job's gaps back until the stored state is restored, and then passes them on."""
+    """Keeps a job's gaps until the stored state is restored, and then passes them on."""
 
     _gaps: UndecidedGaps
     _skipper: UnverifiableGapSkipper

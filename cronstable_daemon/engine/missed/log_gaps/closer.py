@@ -26,7 +26,7 @@ STORE_TIMEOUT: Final[Seconds] = 60.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class LogGapCloser:
-    """Holds a gap back until the state store is read, and then passes it to ``LogGapVisitor``.
+    """Keeps a gap until the state store is read, and then passes it to ``LogGapVisitor``.
 
     It closes the gap when all jobs are decided and their rows are stored.
     """

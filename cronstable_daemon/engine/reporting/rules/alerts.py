@@ -37,7 +37,7 @@ class Incident(Struct, frozen=True, rename="camel"):
 
     ``run``: the history row of the latest run. ``kind``: the latest message's type, or None before the first.
     ``undelivered``: the reporters that have not confirmed that message. ``messages``: the number of messages so far.
-    With a ``kind`` and no ``messages``, a mute has held the first message back.
+    With a ``kind`` and no ``messages``, a mute has suppressed the first message.
     ``gaps``: the first time, the reason and the count of the latest rows of missed runs, to recognise a repeated one.
     ``failed_time``: which success ends the streak. See ``covers``.
     ``waits_for_repair``: a success has ended the streak, but occurrences are still undone.
@@ -47,7 +47,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     ``destinations``: by hook, or for ``alert``, the hash of its reporters. See ``destinations.py``.
     ``pages``: the pages that the incident has to close. An alert lists only those under former names of its job.
     ``breaches``: by ``sla`` check, when its breach was first seen. Only the incident of a job's hooks has them.
-    ``held``: the hooks whose reports a mute has held back. They are in that incident too.
+    ``suppressed``: the hooks whose reports a mute has suppressed. They are in that incident too, stored as ``held``.
     """
 
     job: str
@@ -70,7 +70,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     destinations: Mapping[str, str] = field(default_factory=dict)
     pages: tuple[Page, ...] = ()
     breaches: Mapping[str, float] = field(default_factory=dict)
-    held: tuple[str, ...] = ()
+    suppressed: tuple[str, ...] = field(default=(), name="held")
 
     @property
     def occurrences(self) -> int:
@@ -164,7 +164,7 @@ def add_missed(
             incident = replace(incident, missed=incident.missed + new)
         gaps = (*incident.gaps, (*gap, record.occurrences))[-GAPS_KEPT:]
         incident = replace(incident, run=row.stored, streak=incident.streak + new, gaps=gaps)
-    # A stuck run has one row, however many occurrences it holds back.
+    # A stuck run has one row, however many occurrences it blocks.
     is_stuck = not all(row.record.missed for row in rows)
     if not incident.messages and (
         is_stuck or not is_tolerated(options, incident.occurrences, 0, policy.after_failures)
@@ -210,8 +210,8 @@ def remove_pages(incident: Incident, ended: Collection[Page]) -> Incident | None
 
 
 def keep_if_needed(incident: Incident) -> Incident | None:
-    """Return the incident of a job's hooks if it has a breach, a page or a held report."""
-    return incident if incident.breaches or incident.pages or incident.held else None
+    """Return the incident of a job's hooks if it has a breach, a page or a suppressed report."""
+    return incident if incident.breaches or incident.pages or incident.suppressed else None
 
 
 def rename(incident: Incident, job: str, run: Mapping[str, Any], *, for_hooks: bool) -> Incident:
@@ -229,8 +229,8 @@ def merge_renamed(present: Incident | None, renamed: Incident) -> Incident:
         return renamed  # Only this one has told of the failure, so it must send the recovery.
     for page in renamed.pages:
         present = add_page(present, page)
-    held = tuple(dict.fromkeys((*present.held, *renamed.held)))
-    return replace(present, breaches={**present.breaches, **renamed.breaches}, held=held)
+    suppressed = tuple(dict.fromkeys((*present.suppressed, *renamed.suppressed)))
+    return replace(present, breaches={**present.breaches, **renamed.breaches}, suppressed=suppressed)
 
 
 def send_if_due(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
@@ -251,7 +251,7 @@ def remind(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
     return _send(replace(incident, kind="reminder"), policy, now) if incident.is_open else incident
 
 
-def hold_back(before: Incident | None, after: Incident) -> Incident:
+def suppress_message(before: Incident | None, after: Incident) -> Incident:
     """Return a muted job's changed incident without the message of that change. The end of an alert goes out."""
     if not after.is_open:
         return after

@@ -41,10 +41,10 @@ class RetryClosing:
         """True if a report waits for the store to say that no other daemon has dealt with its retry."""
         return self._undecided_reports > 0
 
-    # -- a held retry -------------------------------------------------------------------------------------------------
+    # -- a current retry ----------------------------------------------------------------------------------------------
 
     def close(self, name: str, why: SettleReason, report: ReportFailure | None, *, is_owner: bool) -> None:
-        """End the job's held retry. Call ``report``, unless another daemon has launched or ended the retry."""
+        """End the job's current retry. Call ``report``, unless another daemon has launched or ended the retry."""
         if (retry := self._saved.pop(name)) is None:
             if report is not None:
                 report()

@@ -58,7 +58,7 @@ class RetryLaunching:
         return False
 
     def mark_started(self, name: str, attempt: int) -> None:
-        """Stop holding a retry whose run has started."""
+        """Forget a retry whose run has started."""
         retry = self._saved.get(name)
         if retry is None or retry.planned.attempt != attempt or not self._is_cleared(retry):
             return
@@ -69,7 +69,7 @@ class RetryLaunching:
             self._saved.note_closed(retry.planned, retry.launches[-1])
 
     def drop(self, retry: SavedRetry) -> None:
-        """Stop holding a retry that another daemon owns, has launched or has ended. Nothing is written or reported."""
+        """Forget a retry that another daemon owns, has launched or has ended. Nothing is written or reported."""
         self._saved.pop(retry.job.name)
         retry.move_to(RetryState.ENDED)
         self._retry_entries.remove(retry.pending)
@@ -84,7 +84,7 @@ class RetryLaunching:
         if retry.is_adopted or retry.is_in_doubt:
             # Another daemon may have started the attempt while the store was away.
             trace = await self._earlier_starts.find(retry.job, retry.planned, is_adopted=retry.is_adopted)
-            if not self._saved.is_held(retry):
+            if not self._saved.is_current(retry):
                 return
         if trace is Trace.STARTED:
             self._closing.close(retry.job.name, SettleReason.LAUNCHED, None, is_owner=True)
@@ -96,18 +96,18 @@ class RetryLaunching:
             on_verdict(verdict)
 
     async def _write_launch(self, retry: SavedRetry) -> LaunchVerdict | None:
-        """Append the "launched" record if this daemon owns the retry. Return None if it no longer holds it."""
+        """Append the "launched" record if this daemon owns the retry. Return None if it is no longer current."""
         name = retry.job.name
         record = self._retry_log.make_closing_record(SettleReason.LAUNCHED, retry.planned)
         results: list[WriteResult] = []
         async with self._retry_log.get_lock(name):
-            if not self._saved.is_held(retry):
+            if not self._saved.is_current(retry):
                 return None
             operation = self._make_operation(retry, record)
             # The record is listed before it is sent, so that a stop in between can revoke it.
             retry.launches = (*retry.launches, record)
             verdict = await self._retry_log.execute(name, operation, results.append)
-        if not self._saved.is_held(retry):
+        if not self._saved.is_current(retry):
             return None
         if verdict is LaunchVerdict.GO and WriteResult.YES not in results:
             # The attempt starts without confirmation. Queue its record for when the store returns.

@@ -67,13 +67,13 @@ class RetryLeaving:
 
     def hand_over(self, name: str, report: ReportFailure) -> None:
         """Offer the job's retry to its new owner. ``finish`` calls ``report`` if nothing can keep it."""
-        if (held := self._saved.pop(name)) is None:
+        if (current := self._saved.pop(name)) is None:
             return
-        offer = self._make_offer(held, self._retry_log.node, held.list_revoked_tokens())
-        self._saved.note_reopened(held.planned)
-        retry = held.continue_as(RetryState.OFFERED, held.pending)
-        retry.launches = held.launches
-        if held.is_stored and not held.launches:
+        offer = self._make_offer(current, self._retry_log.node, current.list_revoked_tokens())
+        self._saved.note_reopened(current.planned)
+        retry = current.continue_as(RetryState.OFFERED, current.pending)
+        retry.launches = current.launches
+        if current.is_stored and not current.launches:
             retry.write = PendingWrite.CONFIRMED
         if self._retry_entries.is_used_for(retry.job):
             # The outbox entry tells the leader at once. Its next scan may be a minute away.

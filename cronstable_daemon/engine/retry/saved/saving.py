@@ -37,7 +37,7 @@ ENDS_KEPT: Final = 10_000
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class SavedRetries:
-    """The retries that this daemon holds, at most one per job.
+    """The current retries of this daemon, at most one per job.
 
     Each gets a "pending" record in the state store. It also gets an outbox entry in the claim log, for as long as
     another leader could not find that record. The writes happen in the background.
@@ -51,36 +51,36 @@ class SavedRetries:
 
     def __attrs_post_init__(self) -> None:
         self._state = self._retry_log.state
-        self._held: dict[str, SavedRetry] = {}
+        self._current: dict[str, SavedRetry] = {}
         self._closing_records: dict[tuple[str, int], Settled] = BoundedDict(ENDS_KEPT)
 
-    # -- the held retries ---------------------------------------------------------------------------------------------
+    # -- the current retries ------------------------------------------------------------------------------------------
 
     def get(self, name: str) -> SavedRetry | None:
-        """Return the job's held retry."""
-        return self._held.get(name)
+        """Return the job's current retry."""
+        return self._current.get(name)
 
     def pop(self, name: str) -> SavedRetry | None:
-        """Stop holding the job's retry, and return it. The caller gives it its next state."""
-        return self._held.pop(name, None)
+        """Remove the job's current retry, and return it. The caller gives it its next state."""
+        return self._current.pop(name, None)
 
-    def is_held(self, retry: SavedRetry) -> bool:
-        """Return True if ``retry`` is still the held retry of its job."""
-        return self._held.get(retry.job.name) is retry
+    def is_current(self, retry: SavedRetry) -> bool:
+        """Return True if ``retry`` is still the current retry of its job."""
+        return self._current.get(retry.job.name) is retry
 
-    def holds_attempt(self, name: str, planned: PlannedAttempt) -> bool:
-        """Return True if the job's held retry stands for the attempt ``planned``."""
-        retry = self._held.get(name)
+    def has_attempt(self, name: str, planned: PlannedAttempt) -> bool:
+        """Return True if the job's current retry stands for the attempt ``planned``."""
+        retry = self._current.get(name)
         return retry is not None and retry.planned.identity == planned.identity
 
     def needs_outbox_entry(self, name: str, key: str) -> bool:
-        """Return True if the outbox entry ``key`` is the only copy of a held retry outside this daemon."""
-        retry = self._held.get(name)
+        """Return True if the outbox entry ``key`` is the only copy of a current retry outside this daemon."""
+        retry = self._current.get(name)
         return retry is not None and not retry.is_stored and make_entry_key(retry.pending) == key
 
     def doubt_all(self) -> None:
-        """Note that the leadership has changed, so that another node may have dealt with the held retries."""
-        for retry in self._held.values():
+        """Note that the leadership has changed, so that another node may have dealt with the current retries."""
+        for retry in self._current.values():
             retry.is_in_doubt = True
 
     # -- the attempts that this daemon has closed. The store may have lost those records. -----------------------------
@@ -100,27 +100,29 @@ class SavedRetries:
     # -- saving -------------------------------------------------------------------------------------------------------
 
     def save(self, job: Job, sequence: RetrySequence, failed: RunRecord, *, is_owner: bool) -> None:
-        """Hold and save the sequence's waiting attempt, unless it is saved already."""
-        held = self._held.get(job.name)
-        if held is None or held.planned.identity != (sequence.first.run_id, sequence.next_attempt):
+        """Keep and save the sequence's waiting attempt, unless it is saved already."""
+        current = self._current.get(job.name)
+        if current is None or current.planned.identity != (sequence.first.run_id, sequence.next_attempt):
             retry = SavedRetry(job, self._make_pending(self._plan(job, sequence, failed)))
-        elif held.state is RetryState.LAUNCHED:
+        elif current.state is RetryState.LAUNCHED:
             # The attempt has not started after all. The new record revokes its launch.
-            planned = replace(self._plan(job, sequence, failed), armed_at=held.planned.armed_at)
+            planned = replace(self._plan(job, sequence, failed), armed_at=current.planned.armed_at)
             pending = replace(
-                self._make_pending(planned), revoked_tokens=held.list_revoked_tokens(), logged_in=held.pending.logged_in
+                self._make_pending(planned),
+                revoked_tokens=current.list_revoked_tokens(),
+                logged_in=current.pending.logged_in,
             )
-            retry = held.continue_as(RetryState.WAITING, pending)
+            retry = current.continue_as(RetryState.WAITING, pending)
             retry.job = job
         else:
             return
         retry.is_in_doubt = not is_owner
-        self._hold(retry)
+        self._make_current(retry)
 
     def adopt(self, job: Job, pending: Pending, *, is_stored: bool, is_in_doubt: bool) -> None:
-        """Hold a retry that another daemon has planned. ``is_stored`` is True if the store has ``pending``."""
+        """Take over a retry that another daemon has planned. ``is_stored`` is True if the store has ``pending``."""
         write = PendingWrite.CONFIRMED if is_stored else PendingWrite.UNSENT
-        self._hold(SavedRetry(job, pending, write=write, is_adopted=True, is_in_doubt=is_in_doubt))
+        self._make_current(SavedRetry(job, pending, write=write, is_adopted=True, is_in_doubt=is_in_doubt))
 
     def _plan(self, job: Job, sequence: RetrySequence, failed: RunRecord) -> PlannedAttempt:
         first, wait = sequence.first, sequence.waiting
@@ -148,11 +150,11 @@ class SavedRetries:
             planned, retry_log.node, retry_log.make_token(), retry_log.read_time(), boot_id=retry_log.boot_id
         )
 
-    def _hold(self, retry: SavedRetry) -> None:
-        """Make ``retry`` the held retry of its job, in place of an earlier one, and start its writes."""
+    def _make_current(self, retry: SavedRetry) -> None:
+        """Make ``retry`` the current retry of its job, in place of an earlier one, and start its writes."""
         name = retry.job.name
-        earlier = self._held.get(name)
-        self._held[name] = retry
+        earlier = self._current.get(name)
+        self._current[name] = retry
         self.note_reopened(retry.planned)
         if earlier is not None:
             earlier.move_to(RetryState.ENDED)
@@ -178,7 +180,7 @@ class SavedRetries:
             return
         if not self._scopes.can_move_retry(retry.job):
             await self._mark_as_logged(retry)
-        elif self.is_held(retry) and not retry.is_in_doubt:
+        elif self.is_current(retry) and not retry.is_in_doubt:
             self._retry_entries.remove(retry.pending)
 
     async def _write_pending(self, retry: SavedRetry) -> None:

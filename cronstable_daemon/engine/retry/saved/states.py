@@ -1,12 +1,12 @@
-"""A retry that this daemon holds, and the states that it passes through.
+"""A current retry of this daemon, and the states that it passes through.
 
-A retry begins as WAITING, when a run fails here or when the scan finds the retry of another daemon. The daemon holds it
-while it is WAITING, LAUNCHING or LAUNCHED. "held" stands for any of these three.
+A retry begins as WAITING, when a run fails here or when the scan finds the retry of another daemon. It is "current"
+while it is WAITING, LAUNCHING or LAUNCHED.
 
 =========  =========  ==================================================  ==============================
 From       To         When                                                Method
 =========  =========  ==================================================  ==============================
-WAITING    LAUNCHING  it is due, and nothing on this node holds it back   RetryLaunching.may_start
+WAITING    LAUNCHING  it is due, and nothing on this node delays it       RetryLaunching.may_start
 WAITING    STARTED    its run has started, and there is no state store    RetryLaunching.mark_started
 WAITING    ENDED      another leader has taken it over, or has ended it   RetryLaunching.drop
 LAUNCHING  LAUNCHED   the store allows the start                          RetryLaunching._apply_verdict
@@ -14,10 +14,10 @@ LAUNCHING  WAITING    the store cannot allow the start now                RetryL
 LAUNCHING  ENDED      another daemon owns it, or has launched it          RetryLaunching.drop
 LAUNCHED   STARTED    its run has started                                 RetryLaunching.mark_started
 LAUNCHED   WAITING    its claim or its start was refused                  SavedRetries.save
-held       ENDED      its sequence ends                                   RetryClosing.close
-held       ENDED      the next attempt takes its place                    SavedRetries._hold
-held       LEFT       the daemon stops                                    RetryLeaving.leave
-held       OFFERED    another node owns the job and can continue it       RetryLeaving.hand_over
+current    ENDED      its sequence ends                                   RetryClosing.close
+current    ENDED      the next attempt takes its place                    SavedRetries._make_current
+current    LEFT       the daemon stops                                    RetryLeaving.leave
+current    OFFERED    another node owns the job and can continue it       RetryLeaving.hand_over
 OFFERED    ENDED      the store has the offer, or has another owner       RetryLeaving._store_offer
 OFFERED    ENDED      the daemon exits before the store has answered      RetryLeaving._save_or_report
 LEFT       ENDED      the daemon exits, and left it without confirmation  RetryLeaving._save_or_report

@@ -105,7 +105,7 @@ class InheritedRetries(RunObserver):
         self._outbox_store.remove(key)
 
     def remove(self, name: str, keys: Iterable[str]) -> None:
-        """Forget these offers. Remove their entries, except that of a retry which is now held and not stored yet."""
+        """Forget these offers. Remove their entries, except that of a retry which is now current and not stored yet."""
         for key in keys:
             offers = self._offers.get(name, {})
             offers.pop(key, None)

@@ -59,7 +59,7 @@ class OtherNames:
             return RETRY_DELAY
         for key, offer in self._inherited.pop_offers(name).items():
             planned = offer.planned
-            if self._saved.holds_attempt(name, planned):
+            if self._saved.has_attempt(name, planned):
                 continue
             if not self._claims.find_attempt(name, planned.scheduled_at, planned.attempt).has_started:
                 self._found.end_unchecked(name, planned, SettleReason.OWNER_MOVED, ())

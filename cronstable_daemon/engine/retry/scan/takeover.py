@@ -119,7 +119,7 @@ class RetryTakeover:
         """Resolve the retries that this daemon does not hold. Return the delay of each that needs another check."""
         delays: dict[tuple[str, int], Seconds] = {}
         for record in records:
-            if self._saved.holds_attempt(name, record.planned):
+            if self._saved.has_attempt(name, record.planned):
                 continue
             if (delay := await self.resolve(name, record, offers, has_store=has_store)) is not None:
                 delays[record.planned.identity] = delay

@@ -77,7 +77,7 @@ class SlotAnswer(Struct, frozen=True):
 
 
 class Acquired(Struct, frozen=True):
-    """The slot is held at least ``until`` that boot time. ``dead`` is the previous holder, if it never released it."""
+    """The slot is taken at least ``until`` that boot time. ``dead`` is the previous holder, if it never released it."""
 
     grant: Grant
     until: float
@@ -97,7 +97,7 @@ class HolderUnknown(Struct, frozen=True):
 
 
 class SlotUnknown(Struct, frozen=True):
-    """The store gave no usable answer. The slot is neither held nor known to be occupied."""
+    """The store gave no usable answer. The slot is not acquired, and not known to be occupied."""
 
 
 type AcquireResult = Acquired | Occupied | HolderUnknown | SlotUnknown
@@ -252,7 +252,7 @@ class SlotLost(Struct, frozen=True):
 
 
 class Regained(Struct, frozen=True):
-    """A slot that seemed lost was renewed, so no other node held it in between."""
+    """A slot that seemed lost was renewed, so no other node took it in between."""
 
 
 type Renewal = SlotLost | Regained | None

@@ -14,7 +14,7 @@ from cronstable_daemon.features.leaseless.rules.messages import JobAnswer, OpenW
 
 RANGES_KEPT: Final = 24
 """The most ranges of one job in a list. That bounds the memory, and the size of a message."""
-_SILENT: Final = JobAnswer(is_held=True)
+_SILENT: Final = JobAnswer(is_pending=True)
 
 
 def add_times(
@@ -118,7 +118,7 @@ def find_losses(work: OpenWork, answers: Sequence[WorkAnswer], members: Iterable
     has never answered.
     """
     found = [answer.jobs.get(work.job, _SILENT) for answer in answers]
-    if any(each.is_held for each in found):
+    if any(each.is_pending for each in found):
         return None
     over = {orphan for each in found for orphan in each.over}
     times = subtract(work.times, (known for each in found for known in each.known))

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from cronstable.model.runs import RunKey
 from cronstable_daemon.engine.occurrences.ranges import TimeRange
@@ -62,14 +62,14 @@ class AskAboutWork(Struct, frozen=True, tag="fates"):
 class JobAnswer(Struct, frozen=True, omit_defaults=True):
     """What a node knows of some ``OpenWork``.
 
-    The ``known`` times have a run or a row. The orphans in ``over`` need no report. ``is_held`` is True if the node may
-    still start some of the work, or is about to learn more. The caller must then ask again.
+    The ``known`` times have a run or a row. The orphans in ``over`` need no report. ``is_pending`` is True if the node
+    may still start some of the work, or is about to learn more. The caller must then ask again.
     ``agreed`` has the caller's early times that this node saw come due under a quorum's job set.
     """
 
     known: tuple[TimeRange, ...] = ()
     over: tuple[OrphanedRun, ...] = ()
-    is_held: bool = False
+    is_pending: bool = field(default=False, name="is_held")  # Peers know it by this name.
     agreed: tuple[TimeRange, ...] = ()
 
 

@@ -17,7 +17,7 @@ READ_SIZE: Final = 100
 MISSES: Final = 2
 """The workers are asked this often before a task counts as lost, because a reconnecting worker misses a question."""
 LOSS_CAUSES: Final = (
-    "its worker died or is draining for a shutdown, a rate limit holds it back, it is still queued or never reached "
+    "its worker died or is draining for a shutdown, a rate limit delays it, it is still queued or never reached "
     "the queue, it raised a bare Ignore, or its result was not stored"
 )
 

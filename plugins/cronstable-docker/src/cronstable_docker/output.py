@@ -37,7 +37,7 @@ async def copy_frames(
 ) -> None:
     """Pass on the content of the frames, with neighbours of one stream joined. A terminal's output has no frames.
 
-    Output is held back until there are ``batch`` bytes of it, or the response ends.
+    Output is buffered until there are ``batch`` bytes of it, or the response ends.
     """
     rest = b""
     while data := await _gather(response, batch, limit or TransferLimit()):

@@ -18,7 +18,7 @@ from cronstable_fs.layout import LockedPaths
 
 
 class Busy(Enum):
-    """The result of a try for a lock that is already held."""
+    """The result of a try for a lock that is already taken."""
 
     BUSY = "busy"
 
@@ -65,7 +65,7 @@ class Attempt(Struct):
 
 
 class Section:
-    """The file operations that are allowed while a lock is held. An instance serves one try in one thread."""
+    """The file operations that are allowed under a lock. An instance serves one try in one thread."""
 
     def __init__(self, fs: FileSystem, paths: LockedPaths, attempt: Attempt, unique: str, platform: str) -> None:
         self._fs = fs

@@ -95,7 +95,7 @@ class ProcessLocks:
         return own is not None and self._identify_path(self._locate(own[1].name)) == own[1].inode
 
     def verify_own(self) -> ProcessLock | None:
-        """Return this process's lock if it is still held, else None.
+        """Return the lock if this process still has it, else None.
 
         A bug anywhere in the process can close the descriptor and so free the lock. The descriptor is then forgotten,
         not closed, because its number may have been reused.

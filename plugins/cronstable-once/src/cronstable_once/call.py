@@ -16,23 +16,23 @@ from cronstable_once.request import Request
 from cronstable_once.threads import PlainThreads, create_future, run_in_thread, run_loop
 
 
-class _HeldWarnings(logging.Handler):
+class _BufferedWarnings(logging.Handler):
     """Keeps the store's warnings until ``pass_on`` is called. Only a winner reports them."""
 
     def __init__(self) -> None:
         super().__init__(logging.WARNING)
-        self._held: list[str] | None = []
+        self._buffer: list[str] | None = []
 
     def emit(self, record: logging.LogRecord) -> None:
-        if self._held is None:
+        if self._buffer is None:
             log.warning("%s", record.getMessage())
         else:
-            self._held.append(record.getMessage())
+            self._buffer.append(record.getMessage())
 
     def pass_on(self) -> None:
         """Log the kept warnings, and later ones at once."""
-        held, self._held = self._held or [], None
-        for message in held:
+        buffered, self._buffer = self._buffer or [], None
+        for message in buffered:
             log.warning("%s", message)
 
 
@@ -49,7 +49,7 @@ class Call:
         self._request = request
         self._configured = configured
         self._caller = identify_caller(configured)
-        self._warnings = _HeldWarnings()
+        self._warnings = _BufferedWarnings()
         store_log = logging.Logger(log.name)
         store_log.addHandler(self._warnings)
         self._documents = Documents(configured, store_log)

@@ -27,5 +27,5 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
 
 @hookimpl
 def cronstable_admission_rules() -> Iterable[RuleProvider]:
-    """Register the check of parents and children. It never holds a run back."""
+    """Register the check of parents and children. It never delays a run."""
     yield RuleProvider(name="ssh-chains", factory="cronstable_ssh.chains:ChainCheck", keys=frozenset({"jobs[].ssh"}))

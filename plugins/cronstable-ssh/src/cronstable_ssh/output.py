@@ -5,7 +5,7 @@ from typing import Final
 
 from cronstable_ssh.protocol import Part, StreamName
 
-MAX_HELD: Final = 1 << 12
+MAX_BUFFERED: Final = 1 << 12
 """The longest unfinished line that waits for its rest. Half a line at a gap could show half a secret unmasked."""
 
 
@@ -19,7 +19,7 @@ class Stream:
         self._target = target
         self._parts: Sequence[Part] = ()
         self._position = self._size = self._skipped = 0
-        self._held = b""
+        self._buffer = b""
         self._is_within_line = False
 
     @property
@@ -49,20 +49,20 @@ class Stream:
 
     def _skip_to(self, position: int, cause: str) -> None:
         if position > self._position:
-            self._skipped += position - self._position + len(self._held)
-            self._position, self._held, self.missing = position, b"", cause
+            self._skipped += position - self._position + len(self._buffer)
+            self._position, self._buffer, self.missing = position, b"", cause
 
     def add(self, data: bytes) -> bytes:
         """Take the result of a read, and return what to write."""
         self._position += len(data)
         if self._skipped and data:
-            start = data.find(b"\n", 0, MAX_HELD) + 1
+            start = data.find(b"\n", 0, MAX_BUFFERED) + 1
             data = self._format_notice(f"{self._skipped + start:,} bytes were cut") + data[start:]
             self._skipped = 0
-        data, self._held = self._held + data, b""
+        data, self._buffer = self._buffer + data, b""
         end = data.rfind(b"\n") + 1
-        if self.is_behind and len(data) - end <= MAX_HELD:
-            data, self._held = data[:end], data[end:]
+        if self.is_behind and len(data) - end <= MAX_BUFFERED:
+            data, self._buffer = data[:end], data[end:]
         if data:
             self.has_written, self._is_within_line = True, not data.endswith(b"\n")
         return data

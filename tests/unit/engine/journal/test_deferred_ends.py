@@ -11,7 +11,7 @@ from cronstable_daemon.engine.journal.deferred_ends import MAX_DELAY, DeferredEn
 
 def test_a_flush_runs_callbacks_in_order_and_stops_deferring() -> None:
     deferred, done = DeferredEnds(VirtualClock()), list[str]()
-    deferred.hold("timer")
+    deferred.defer("timer")
     for job, what in (("a", "a1"), ("b", "b1"), ("a", "a2")):
         deferred.submit(job, partial(done.append, what))
     assert done == []
@@ -28,7 +28,7 @@ def test_a_failing_callback_does_not_affect_the_others() -> None:
     def breaks() -> None:
         raise RuntimeError("broken")
 
-    deferred.hold("timer")
+    deferred.defer("timer")
     for work in (breaks, lambda: done.append("second")):
         deferred.submit("a", work)
     with pytest.raises(RuntimeError, match="broken"):
@@ -39,8 +39,8 @@ def test_a_failing_callback_does_not_affect_the_others() -> None:
 
 def test_a_hold_lasts_until_its_last_holder_releases_it():
     deferred, done = DeferredEnds(VirtualClock()), []
-    deferred.hold("timer")
-    deferred.hold("claims")
+    deferred.defer("timer")
+    deferred.defer("claims")
     deferred.submit("a", partial(done.append, "a"))
     deferred.release("timer")
     assert (done, deferred.count("a")) == ([], 1)
@@ -55,7 +55,7 @@ def test_a_hold_that_never_ends_delays_nothing_past_the_limit():
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(deferred.run)
             await clock.sleep(1)
-            deferred.hold("a hanging store")
+            deferred.defer("a hanging store")
             for number in range(40):
                 now = clock.now().boot
                 deferred.submit(f"job-{number % 30}", lambda at=now: delays.append(clock.now().boot - at))

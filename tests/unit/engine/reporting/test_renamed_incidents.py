@@ -5,8 +5,8 @@ import pytest
 from cronstable_daemon.engine.reporting.rules.alerts import Incident, merge_renamed
 
 
-def make_incident(held):
-    return Incident("charge", {}, since=1.0, changed_at=1.0, held=held)
+def make_incident(suppressed):
+    return Incident("charge", {}, since=1.0, changed_at=1.0, suppressed=suppressed)
 
 
 @pytest.mark.parametrize(
@@ -17,5 +17,5 @@ def make_incident(held):
         (("onLate", "onFailure"), ("onFailure", "onPermanentFailure"), ("onLate", "onFailure", "onPermanentFailure")),
     ],
 )
-def test_each_report_that_a_mute_holds_under_either_name_stays_held_once(present, renamed, merged):
-    assert merge_renamed(make_incident(present), make_incident(renamed)).held == merged
+def test_each_report_that_a_mute_suppresses_under_either_name_is_listed_once(present, renamed, merged):
+    assert merge_renamed(make_incident(present), make_incident(renamed)).suppressed == merged

@@ -43,11 +43,11 @@ def test_a_proxy_variable_is_masked_if_it_has_a_login():
 @pytest.mark.parametrize("size", [1, 3, 7, 50, 999])
 @pytest.mark.parametrize("end", ["\n", "\r", ""])
 async def test_a_relay_masks_a_secret_wherever_the_stream_is_cut_and_holds_little(size, end, monkeypatch):
-    monkeypatch.setattr(masking, "MAX_HELD_BYTES", 40)
+    monkeypatch.setattr(masking, "MAX_BUFFERED_BYTES", 40)
     relay = masking.MaskedRelay(open_mask(make_job(), API_TOKEN="gehéim"))
     data = "".join(f"{'ä' * number}gehéim{end}" for number in range(20)).encode() + b"\xff"
     passed = b"".join([await relay.feed(data[at : at + size]) for at in range(0, len(data), size)])
-    assert len(relay._held) <= 40
+    assert len(relay._buffer) <= 40
     assert passed + relay.finish() == data.replace("gehéim".encode(), b"[redacted]")
 
 

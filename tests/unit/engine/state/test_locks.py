@@ -68,11 +68,11 @@ def play(script: Callable[[Connection, Connection, VirtualClock], Awaitable[None
 def test_a_lock_is_exclusive_and_its_ttl_starts_before_the_request() -> None:
     async def script(a: Connection, b: Connection, clock: VirtualClock) -> None:
         asked = clock.now().boot
-        held = await a.lock()
-        assert isinstance(held, Lock)
-        assert held.until == asked + TTL
+        taken = await a.lock()
+        assert isinstance(taken, Lock)
+        assert taken.until == asked + TTL
         assert isinstance(await b.lock(), Busy)
-        await a.leases.release(held.name, held.grant)
+        await a.leases.release(taken.name, taken.grant)
         assert isinstance(await b.lock(), Lock)
 
     play(script)

@@ -119,7 +119,7 @@ class ToRepairDocument:
         return {
             **self._describe_common_fields(plan),
             "queues": [_describe_queue(queue) for queue in plan.queues],
-            "paused": {job: [*held] for job, held in plan.paused.items()},
+            "paused": {job: [*names] for job, names in plan.paused.items()},
         }
 
     def describe_confirmations(self) -> ConfirmPlanJson:

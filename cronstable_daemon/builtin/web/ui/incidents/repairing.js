@@ -70,8 +70,8 @@ export class Repairing {
       const occurrences = reruns.splice(0, MAX_BATCH).filter(isNew);
       if (!occurrences.length) continue;
       for (const each of occurrences) this.#tried.add(identify(each));
-      const held = occurrences.map(({ job }) => [job, paused.get(job) ?? []]);
-      await this.#sendAll([{ occurrences, paused: Object.fromEntries(held) }]);
+      const pausedByJob = occurrences.map(({ job }) => [job, paused.get(job) ?? []]);
+      await this.#sendAll([{ occurrences, paused: Object.fromEntries(pausedByJob) }]);
     }
   }
 

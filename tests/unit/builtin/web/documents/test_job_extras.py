@@ -173,8 +173,8 @@ async def test_a_cluster_scoped_job_shows_its_slot_holder(serve: Any, host: Any,
     async with serve() as call:
         unknown = (await call("GET", "/jobs?words=true")).json
         host.set(slots={"a": SlotView(held=False, holder="node-b", refs=0)})
-        held = (await call("GET", "/jobs?words=true")).json
+        taken = (await call("GET", "/jobs?words=true")).json
     assert unknown[0]["slot"] == {"held": False, "holder": None, "refs": 0}
-    assert held[0]["slot"] == {"held": False, "holder": "node-b", "refs": 0}
-    assert held[0]["concurrencyScope"] == "cluster"
-    assert "slot" not in held[1]
+    assert taken[0]["slot"] == {"held": False, "holder": "node-b", "refs": 0}
+    assert taken[0]["concurrencyScope"] == "cluster"
+    assert "slot" not in taken[1]

@@ -90,7 +90,7 @@ class ScriptedStore:
         return Held(replace(MINE, fence=over.record.fence + 1)) if over is not None and found == over else found
 
 
-def test_free_slot_is_held_for_its_ttl_from_the_request() -> None:
+def test_free_slot_is_taken_for_its_ttl_from_the_request() -> None:
     assert ScriptedStore((0, Held(MINE))).enter(FORBID) == Acquired(MINE, TTL)
 
 
@@ -215,8 +215,8 @@ def test_slot_is_released_with_the_last_local_run() -> None:
 
 
 def test_a_renewal_counts_from_before_it_was_sent() -> None:
-    held, result = apply_renewal(Slot(1, MINE, 30.0), Held(replace(MINE, nonce="n2")), TTL, 10.0, 12.0)
-    assert (held.until, result) == (40.0, None)
+    renewed, result = apply_renewal(Slot(1, MINE, 30.0), Held(replace(MINE, nonce="n2")), TTL, 10.0, 12.0)
+    assert (renewed.until, result) == (40.0, None)
 
 
 def test_lost_slot_is_reported_once_and_runs_continue() -> None:

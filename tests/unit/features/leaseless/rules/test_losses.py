@@ -31,7 +31,7 @@ def say(node, since=0, through=200, absences=(), **fields):
         pytest.param([say("b", absences={"c": TimeRange(50, 99)})], LOST, id="one was back and is silent"),
         pytest.param([say("b", known=(TimeRange(0, 150),))], NOTHING, id="one knows of a run"),
         pytest.param([say("b"), say("c", through=99)], NOTHING, id="one has not reached it"),
-        pytest.param([say("b"), say("c", is_held=True)], None, id="one may still start it"),
+        pytest.param([say("b"), say("c", is_pending=True)], None, id="one may still start it"),
         pytest.param([say("b"), WorkAnswer("c", TimeRange(0, 200), {}, {})], None, id="one has left the job out"),
     ],
 )

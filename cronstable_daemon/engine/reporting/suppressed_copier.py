@@ -1,4 +1,4 @@
-"""Passes the hooks that a mute has held back during an outage of the store on to the node's next daemon.
+"""Passes the hooks that a mute has suppressed during an outage of the store on to the node's next daemon.
 
 That takes an orderly stop. The reserve has the rows of the failures, from which ``unreported.py`` builds the reports.
 """
@@ -14,7 +14,7 @@ from cronstable_daemon.engine.reporting.incidents import IncidentStore
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.node_copy import NodeCopy
 
-PART: Final = "held"
+PART: Final = "held"  # The name is stored, so it keeps its spelling.
 
 
 class _Part(Struct, frozen=True):
@@ -22,7 +22,7 @@ class _Part(Struct, frozen=True):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class HeldCopier:
+class SuppressedCopier:
     """Connects the incidents that the store lacks with the node's copy."""
 
     _loaded: LoadedConfig
@@ -32,21 +32,21 @@ class HeldCopier:
     _hooks: HookIncidents
 
     async def run(self) -> None:
-        """Hold the copied hooks again, once the store is open. An earlier change would replace the stored incident."""
+        """Store the copied hooks, once the store is open. An earlier change would replace the stored incident."""
         if not (copied := self._read().hooks):
             return
         await self._state.wait_open()
         for name, hook in copied:
             if (job := self._loaded.find_job(name)) is not None:
-                self._hooks.hold(job, hook, lambda: None)
+                self._hooks.suppress(job, hook, lambda: None)
         self._copy.put(PART, _Part())
 
     async def finish(self) -> None:
-        """Add the held hooks that the store lacks to the copy, at shutdown."""
+        """Add the suppressed hooks that the store lacks to the copy, at shutdown."""
         unsaved = filter(None, map(self._incidents.known.get, self._incidents.unsaved))
-        if held := {(incident.job, hook) for incident in unsaved for hook in incident.held}:
+        if suppressed := {(incident.job, hook) for incident in unsaved for hook in incident.suppressed}:
             await self._copy.read()
-            self._copy.put(PART, _Part(tuple(sorted(held.union(self._read().hooks)))))
+            self._copy.put(PART, _Part(tuple(sorted(suppressed.union(self._read().hooks)))))
             await self._copy.write()
 
     def _read(self) -> _Part:
