@@ -125,7 +125,7 @@ class ParamJson(TypedDict):
 
 
 class WaitingAttemptJson(TypedDict):
-    """An attempt that an admission rule holds back. It is missed at its deadline."""
+    """An attempt that an admission rule delays. It is missed at its deadline."""
 
     node: str
     scheduled_at: Time | None

@@ -89,7 +89,7 @@ async def test_the_join_changes_nothing(way, capsys):
             site.merged.update("abc")
         await site.run_alone()
         await site.type("a", "pause a.paused --for 1h")
-        await site.type("b", "pause b.h* --for 1h")
+        await site.type("b", "pause b.p* --for 1h")
         await site.type("c", "pause c.paused --for 1h")
         if way == "into a running cluster":
             await site.up["a"].stop()
