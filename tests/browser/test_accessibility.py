@@ -13,7 +13,7 @@ OUTPUT = "for n in 1 2 3 4 5 6; do printf '\\033[3%sm%s\\033[0m\\n' $n colour; d
 JOBS = (
     {"name": "bad", "command": f"{OUTPUT}; echo disk full >&2; exit 3", "captureStdout": True, "onMissed": "run-all"},
     {"name": "child", "after": ["bad"]},
-    {"name": "paused", "params": {"DAY": {"default": "today", "description": "The day to export."}}},
+    {"name": "halted", "params": {"DAY": {"default": "today", "description": "The day to export."}}},
     {"name": "late", "sla": {"maxTimeSinceSuccessSeconds": 1}},
     {"name": "long", "command": "sleep 300"},
     {"name": "missing", "command": ["/no/such/program"]},
@@ -32,9 +32,9 @@ def site(daemons, tmp_path_factory):
     node.wait_until_ready()
     node.wait_until(lambda: node.request("POST", "jobs/bad/rerun", {"force": True}), lambda got: "error" not in got)
     node.wait_for("jobs/bad", lambda job: "undone" in job)
-    for name in ("missing", "paused"):
+    for name in ("missing", "halted"):
         node.run(name)
-    node.request("POST", "jobs/paused/pause", {"durationSeconds": 3600, "note": "maintenance"})
+    node.request("POST", "jobs/halted/pause", {"durationSeconds": 3600, "note": "maintenance"})
     node.request("POST", "jobs/long/start")
     yield node
     node.request("POST", "jobs/long/cancel")
@@ -51,7 +51,7 @@ def visit_sign_in(page):
     yield "sign-in"
     page.get_by_label("Token for").fill("sesame")
     page.keyboard.press("Enter")
-    page.get_by_label("Select paused").check()
+    page.get_by_label("Select halted").check()
     expect(page.locator(".causes code").filter(has_text="disk full")).to_be_visible()
     # axe finds any control too small that happens to have scrolled half under the tabs.
     page.evaluate("scrollTo(0, 0)")
@@ -59,7 +59,7 @@ def visit_sign_in(page):
 
 
 def visit_dialogs(page):
-    for name in ("Run paused", "Cancel long", "Pause late", "ops", None, "Rerun…", "Dismiss…", "Confirm as succeeded…"):
+    for name in ("Run halted", "Cancel long", "Pause late", "ops", None, "Rerun…", "Dismiss…", "Confirm as succeeded…"):
         if name == "Rerun…":
             page.locator('[data-job="bad"] .name').click()
         if name:
