@@ -398,6 +398,7 @@ def _to_json(difference: Difference, locator: KeyLocator) -> dict[str, Json]:
         "added": [job.name for job in difference.added],
         "removed": list(difference.removed),
         "changed": changed,
+        # Scripts read this key, so it keeps its spelling.
         "untold": {name: list(keys) for name, keys in difference.not_compared.items()},
         "other": difference.other,
     }
