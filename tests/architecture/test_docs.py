@@ -34,7 +34,7 @@ REPO = Path(__file__).parents[2]
 DOCS = REPO / "docs"
 README = REPO / "README.md"
 PAGES = sorted([README, *DOCS.rglob("*.md"), *(REPO / "example").rglob("*.md")])
-GUIDES = [path for path in DOCS.rglob("*.md") if path.parent.name not in ("reference", "development")]
+GUIDES = [path for path in DOCS.rglob("*.md") if path.parent != DOCS / "reference"]
 EXAMPLES = ("single", *(f"filesystem-cluster/node-{name}.yaml" for name in "abc"))
 
 
