@@ -104,7 +104,8 @@ def test_a_stale_question_cancels_no_later_run(site, page, release):
     expect(page.get_by_role("dialog")).to_contain_text(first)
     expect(find_button(page, "Keep it")).to_be_focused()
     site.request("POST", "jobs/sync/cancel")
-    site.wait_for("jobs/sync", lambda job: not job["running"])
+    # The row moves down now, and the focus keeps it there. It must not move up under the next press.
+    expect(page.locator("[data-job=sync] .chip")).to_have_text("cancelled")
     second = site.request("POST", "jobs/sync/start")["run_id"]
     press(find_button(page, "Cancel the run"))
     expect(page.locator("#toasts")).to_contain_text("that run has ended")

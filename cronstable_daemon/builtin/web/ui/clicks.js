@@ -11,6 +11,20 @@ export function holdClicks(element = document.documentElement) {
   timers.set(element, setTimeout(release, HOLD_MS));
 }
 
+/** Call `onEnter` when a pointer comes into `element`, and `onLeave` once it has left and has no click to send. */
+export function watchPointer(element, onEnter, onLeave) {
+  let timer;
+  element.addEventListener("pointerenter", () => {
+    clearTimeout(timer);
+    onEnter();
+  });
+  element.addEventListener("pointerleave", ({ pointerType }) => {
+    // A finger leaves before its click is sent, and that click goes to whatever is under it by then.
+    if (pointerType === "mouse") onLeave();
+    else timer = setTimeout(onLeave, HOLD_MS);
+  });
+}
+
 // An ignored click must not take the focus either.
 document.addEventListener("mousedown", (event) => {
   if (event.target.closest("[data-settling]")) event.preventDefault();

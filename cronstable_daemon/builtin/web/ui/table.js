@@ -3,7 +3,7 @@
 import { setOptions } from "./address.js";
 import { formatDate, listChains } from "./audit/cells.js";
 import { renderSparkline } from "./charts.js";
-import { holdClicks } from "./clicks.js";
+import { holdClicks, watchPointer } from "./clicks.js";
 import {
   h,
   renderButton,
@@ -153,13 +153,14 @@ export class JobsView {
       h("div", { role: "rowgroup", class: "thead" }, this.head),
       this.body,
     );
-    this.body.addEventListener("pointerenter", () => {
+    const keepOrder = () => {
       this.#hovered = true;
-    });
-    this.body.addEventListener("pointerleave", () => {
+    };
+    const sortAgain = () => {
       this.#hovered = false;
       this.refresh("jobs");
-    });
+    };
+    watchPointer(this.body, keepOrder, sortAgain);
     this.#rows = new VirtualList(this.body, {
       height: () => (WIDE_SCREEN.matches ? 52 : 88), // as in the style sheet
       make: (item) => this.#createRow(item.key),
