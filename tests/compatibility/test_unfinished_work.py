@@ -198,8 +198,10 @@ def expect_continuation(name, released):
         await until(lambda: list_messages(fleet, "reported"), within=60, every=0.1, what="the report")
         if "actions" in released:
             await expect_actions(node, released)
+        # A trimmed success is shown only until its job succeeds again, which the end of the pause brings about.
+        await expect_history(node, released)
         await expect_pause(node)
-        for expect in expect_history, expect_retries, expect_report, expect_backlog, expect_wait, expect_parameters:
+        for expect in expect_retries, expect_report, expect_backlog, expect_wait, expect_parameters:
             await expect(node, released)
         for expect in SINCE_2_3 if "pools" in released["config"] else ():
             await expect(node, released)
