@@ -13,6 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 from cronstable_once import CallRefused, Once
+from cronstable_once.call import Call
 from cronstable_once.documents import Documents
 from cronstable_once.listing import read_rows
 
@@ -118,8 +119,16 @@ def test_a_cancelled_task_leaves_its_result(once, list_results):
     assert list_results() == [("failure", "CancelledError")]
 
 
-def test_a_task_that_is_cancelled_before_the_start_leaves_the_time_to_others(once):
-    guarded = once("job", scheduled_at=AT)
+@pytest.mark.parametrize("has_won", [False, True])
+def test_a_task_that_is_cancelled_before_the_start_leaves_the_time_to_others(once, monkeypatch, has_won):
+    guarded, start = once("job", scheduled_at=AT), Call.start
+
+    def start_and_stall(call):
+        start(call)
+        call.decision.result()
+
+    if has_won:
+        monkeypatch.setattr(Call, "start", start_and_stall)
 
     async def main():
         asyncio.current_task().cancel()

@@ -11,6 +11,7 @@ from types import TracebackType
 from typing import Any, Final, overload
 
 import anyio
+import anyio.lowlevel
 
 from cronstable.api import ConfiguredStore
 from cronstable_once.call import Call
@@ -127,6 +128,8 @@ class Guard:
         call = Call(self._request, self._configured)
         call.start()
         try:
+            # If the decision is already made, awaiting it would let a cancelled task start the work.
+            await anyio.lowlevel.checkpoint()
             run = await asyncio.wrap_future(call.decision)
         except BaseException:
             await _finish(call, INTERRUPTED)
