@@ -8,7 +8,7 @@ import yaml
 from playwright.sync_api import expect
 
 from cronstable_daemon.cli.main import run
-from tests.browser.conftest import confirm
+from tests.browser.conftest import confirm, match_path
 
 DUE = "2026-01-01T02:30:00Z"
 JOBS = (
@@ -56,8 +56,9 @@ def test_a_run_on_another_node_is_followed_asked_about_and_cancelled(pair, open_
     a.wait_for("jobs/single", lambda job: not job["running"])
 
 
-def test_a_row_of_the_history_is_explained_and_run_again(pair, open_page):
+def test_a_row_of_the_history_is_explained_and_run_again(pair, open_page, page_errors):
     a, b = pair
+    page_errors.expected = ("409",)
     page = open_page(f"{b.url}#/jobs/job/export/details")
     expect(page.locator("#drawer .description")).to_have_text("<b>Exports</b> a region.")
     expect(page.locator("#panel")).to_contain_text("by the log only; reminds every 1 h")
@@ -66,10 +67,20 @@ def test_a_row_of_the_history_is_explained_and_run_again(pair, open_page):
     expect(page.locator("#panel li")).to_contain_text(re.compile("failed on a.*exit 1"))
     page.get_by_role("tab", name="History").click()
     rows = page.get_by_role("region", name="Runs").locator("tbody tr")
-    for count in (2, 3):
+
+    def try_rerun():
         rows.first.get_by_role("button", name="Rerun").click()
         expect(page.get_by_label("REGION")).to_have_value("us")
-        confirm(page, "Run")
+        with page.expect_response(match_path("jobs/export/start")) as answer:
+            confirm(page, "Run")
+        if not answer.value.ok:
+            # A run's row can be read a moment before the nodes know that the run is over.
+            expect(page.get_by_role("dialog")).to_contain_text("waits or is running")
+            confirm(page, "Cancel")
+        return answer.value.ok
+
+    for count in (2, 3):
+        b.wait_until(try_rerun, bool)
         expect(rows).to_have_count(count)
     expect(rows.first).to_contain_text("exit 1for 2026-01-01 02:30 UTCREGION=usstarted by anonymous")
 
