@@ -30,6 +30,7 @@ RELEASES = {
     "2.8.0": "97b5533c",
     "2.9.0": "b729764d",
     "2.10.0": "3ad36d14",
+    "3.0.0": "16421a3c",
 }
 """The commit of each release, oldest first."""
 LAST_RELEASE = list(RELEASES)[-1]

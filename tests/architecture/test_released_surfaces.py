@@ -14,20 +14,10 @@ from tests.architecture import surface
 from tests.architecture.surface import find_breaks, keep_documented, parse_surface, read_surface
 from tests.conftest import LAST_RELEASE
 
-REMOVED = """
-    api.Bounded api.Claimant api.Hasty api.Locking api.Rehearsable api.Tally api.JobTally api.NotifierTally
-    api.JobOptions.overridden
-    testing.fixtures.door testing.lease_contract.shown testing.state_contract.written
-    testing.state_contract.StateStoreContract.crowd
-    testing.clock.T testing.election_contract.T testing.faults.T testing.host.T testing.races.T testing.races.U
-"""
-"""The changelog names their successors. The type variables in the last line only share a letter with a page's text."""
-CHANGED_CALLS = [
-    "api.JobOptions",
-    "testing.claims_contract.ClaimLogContract.succeeded",
-    "testing.state_contract.open_store",
-]
-"""These have lost the argument ``overridden`` or ``door``."""
+REMOVED = ""
+"""The names that are gone, separated by blanks. The changelog names their successors."""
+CHANGED_CALLS = []
+"""The names whose arguments have changed, so that an old call can fail."""
 
 
 @pytest.fixture(scope="module")

@@ -13,17 +13,9 @@ from tests.compatibility.answers import play
 from tests.compatibility.replay import list_releases
 from tests.conftest import LAST_RELEASE
 
-ADDED = ("troubles", "next_after_pause")
+ADDED = ()
 """The fields that were added since the last release."""
-CHANGED = {
-    # A resume counts only the jobs that were paused.
-    "/resume 200 count": "1",
-    # The end of stdout is kept by default.
-    "/jobs/fails/logs/page 200 hint": "null",
-    "/jobs/fails/logs/search?text=caf 200 hint": "null",
-    # This counts appends. Two runs end at the very instant of a stamp, and now before it, so they need no further one.
-    "/cluster 200 claims won": "13",
-}
+CHANGED = {}
 """The present value of each field that has changed on purpose since the last release."""
 VARYING = ("version", "run_id", "last_contact", "expiry", "identity")
 """The fields of which only the type must stay."""
@@ -94,7 +86,7 @@ COMMANDS = {
     "suggest": "* * *",
     "run works": "started works, run",
     "pause rests": "paused rests until 2027-01-15 08:59:59 UTC",
-    "resume --all": "resumed 7 jobs",
+    "resume --all": "resumed 1 job;",
     "cancel waits": "1 waiting attempt on a",
     "rerun fails --dry-run": "would rerun 2 occurrences",
     "dismiss fails --from 2027-01-15 --to 2027-01-15 --reason checked": "dismissed 1 occurrence of fails",

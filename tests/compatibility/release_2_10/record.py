@@ -9,8 +9,7 @@ data/ was written by commit 3ad36d14 on etcd 3.4, PostgreSQL 15, Redis 7.0, Cons
     .venv/bin/python -m tests.compatibility.release_2_10.record /tmp/venv/bin/python NEW_DIRECTORY
 
 It repeats the recordings of 2.9, and adds a single daemon whose file relies on the defaults. additions.py has the
-fields that 2.10 has added, and job_sets.py has the IDs of hand-written files. The same commit gave answers.jsonl, as
-../answers.py describes. openapi.json is its GET /openapi.json.
+fields that 2.10 has added, and job_sets.py has the IDs of hand-written files.
 """
 
 import signal
