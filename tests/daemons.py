@@ -54,6 +54,7 @@ from cronstable_daemon.engine.schedule.rules.reboot import BOOT_ID_PATH, INIT_ST
 from cronstable_daemon.engine.state.rules import records
 from cronstable_daemon.lifecycle.dependencies import Dependencies
 from cronstable_daemon.lifecycle.host import Seams
+from cronstable_daemon.lifecycle.refusal_record import RefusalRecord
 
 DUE = 1_800_000_000
 """A full hour. ``Fleet.wait_until`` counts from it."""
@@ -404,6 +405,7 @@ class Node:
             stdout=Mock(congested=False, write=self.console.extend),
             is_log_json=False,
             instance_lock=None,
+            refusal_record=RefusalRecord([]),
             streams=self.streams,
             supervisor=None,
             load=self.load,

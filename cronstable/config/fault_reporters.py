@@ -7,9 +7,14 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from cronstable.config.validation.accounts import is_other_user
+from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.plugin.descriptors import Section
 
+DESTINATION_TIMEOUT: Final[Seconds] = 20.0
+"""How long a destination has for the errors of a start, before the next one is tried."""
+TOTAL_TIMEOUT: Final[Seconds] = 60.0
+"""How long further destinations are tried. By default, systemd waits 90 s for a start."""
 _MAILTO: Final = "mailto"
 _LOCAL_NAME: Final = re.compile(r"[^@]*(@localhost(\.localdomain)?>?)?", re.IGNORECASE)
 _HOOKS: Final = ("alert", "onPermanentFailure", "onFailure")
@@ -32,7 +37,7 @@ def selects_event(notify: Section, event: str) -> bool:
 def list_refusal_reporters(
     notify: Section, shared: Section, job_keys: Sequence[Section], own_names: Set[str]
 ) -> tuple[Section, ...]:
-    """Return the ``report`` blocks that can tell of a refused start, best first.
+    """Return the ``report`` blocks that can tell of the errors of a start, best first.
 
     ``shared`` is ``sharedDefaults``. ``job_keys`` has the ``defaults`` of the files, and then the keys of the jobs.
     The errors quote root's files, so no block has the ``mailto`` of an ordinary user's job.

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from cronstable.config.file_parts import TopKeys, remove_jobs
 from cronstable.config.files import Reader, Source, is_crontab
 from cronstable.config.model import Config, LoadResult
+from cronstable.config.salvage import SalvagingReader
 from cronstable.config.schema import compose
 from cronstable.model.finding import Finding, ProblemKind, Severity
 from cronstable.model.printable import format_count
@@ -79,6 +80,7 @@ class TolerantLoader:
         self._keys = TopKeys.of(compose(plugins))
         self._in_force: Mapping[str, str] = {}  # the text of each file whose jobs all run
         self._env_names: dict[str, frozenset[str]] = {}
+        self._has_started = False
 
     def __call__(self) -> LoadResult:
         plan = _Plan()
@@ -95,8 +97,15 @@ class TolerantLoader:
         if plan.errors and cluster is not None and cluster.elect_leader:
             # As leader, this node would keep the others from running the missing jobs.
             return _refuse(first, plan, "this node takes part in an election")
+        has_start_errors = bool(plan.errors) and not self._has_started
+        if has_start_errors and not result.config.jobs:
+            return _refuse(first, plan, "the errors leave no job")
         if not self._has_all_sections(result.config, plan):
             return _refuse(first, plan, "a file that cannot be opened may hold a section")
+        if has_start_errors:
+            # The only alert may be among the jobs that are left out. A pipe cannot be read for it again.
+            salvaged = self._load(make_reader=SalvagingReader, keep_going=True)
+            result = replace(result, reporters=salvaged.reporters or result.reporters)
         advisories = [replace(finding, severity=Severity.ADVISORY) for finding in plan.faults]
         return replace(
             result,
@@ -118,6 +127,7 @@ class TolerantLoader:
         return last is not None and last <= sections and bool(config.jobs)
 
     def _remember(self, plan: _Plan) -> None:
+        self._has_started = True
         incomplete = {*plan.left_out, *plan.skipped_jobs}
         self._in_force = {path: text for path, text in plan.texts.items() if path not in incomplete}
 

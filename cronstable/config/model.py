@@ -184,7 +184,7 @@ class LoadResult(Struct):
     """The result of a load. ``config`` is None exactly if a finding is an error. ``watched`` is always set.
 
     ``unanswered`` has the paths that ``shares`` has stopped waiting for. ``stamps`` is as in ``Reader``.
-    ``reporters`` has the ``report`` blocks that can tell of a refused start, best first, even after errors.
+    ``reporters`` has the ``report`` blocks that can tell of the errors of a start, best first.
     A daemon calls ``on_applied`` when it puts the configuration into force.
     """
 

@@ -1,14 +1,16 @@
 """The causes of a ``reload_failure``, and the texts about a configuration with errors."""
 
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import Final
 
-from cronstable.model.printable import format_count
+from cronstable.model.printable import format_count, format_names
 
 RELOAD_EVENTS: Final = ("reload_failure", "reload_recovery")
 _MAX_LINES: Final = 10
 _MAX_LINE_LENGTH: Final = 300
+_MAX_FURTHER_FILES: Final = 20
 
 
 class ReloadCause(StrEnum):
@@ -36,3 +38,16 @@ def shorten_errors(errors: str) -> str:
     if more := len(lines) - len(shown):
         shown.append(f"and {format_count(more, 'more error')}")
     return "\n".join(shown)
+
+
+def add_missing_files(text: str, files: Iterable[str]) -> str:
+    """Add the names of the files whose errors a shortened list has lost."""
+    missing = [file for file in dict.fromkeys(files) if file not in text]
+    if not missing:
+        return text
+    return f"{text}\nthere are also errors in {format_names(missing, _MAX_FURTHER_FILES)}"
+
+
+def drop_positions(errors: str) -> str:
+    """Return what stays the same if an edit moves an error to another line, or to another position in a list."""
+    return re.sub(r":\d+|\[\d+\]", "", errors)

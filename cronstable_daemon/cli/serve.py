@@ -6,8 +6,7 @@ import os
 import socket
 import sys
 import traceback
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import cast
 lazy import faulthandler
@@ -49,13 +48,13 @@ from cronstable_daemon.assembly import assemble
 from cronstable_daemon.cli.default_store import DefaultStore
 from cronstable_daemon.cli.loading import create_loader, load_and_record_host, load_plugins_and_warn, print_findings
 from cronstable_daemon.cli.refusal import print_refusal
-from cronstable_daemon.cli.refusal_record import RefusalRecord
 from cronstable_daemon.lifecycle.dependencies import Dependencies, Supervisor
 from cronstable_daemon.lifecycle.host import Seams
 from cronstable_daemon.lifecycle.identity import list_daemon_names
 from cronstable_daemon.lifecycle.instance_lock import InstanceLock
 from cronstable_daemon.lifecycle.json_log import JsonFormatter, format_json_message
 from cronstable_daemon.lifecycle.plugin_imports import PluginImporter
+from cronstable_daemon.lifecycle.refusal_record import RefusalRecord
 from cronstable_daemon.lifecycle.stray_output import print_as_json
 lazy from cronstable_daemon.cli.refusal_message import tell_of_refusal
 lazy from cronstable_daemon.lifecycle.systemd import SystemdNotifier, send_datagram, take_settings
@@ -120,12 +119,12 @@ def _print_refused_config(result: LoadResult, options: DaemonOptions) -> None:
         print(format_json_message(text, level, finding=finding_to_json(finding)), file=sys.stderr)
 
 
-def _tell_of_refusal(path: str, errors: str, plugins: Plugins, log: logging.Logger) -> None:
+def _tell_of_refusal(path: str, errors: str, files: Sequence[str], plugins: Plugins, log: logging.Logger) -> None:
     """Send a message, unless a person has typed the command and sees the errors. Process 1 belongs to a container."""
     if os.isatty(0) and os.isatty(2) and os.getpid() != 1:
         return
 
-    tell_of_refusal(path, errors, plugins, log)
+    tell_of_refusal(path, errors, files, plugins, log)
 
 
 def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors: Console) -> int:
@@ -137,13 +136,13 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
     first = load_at_start(load, log.warning)
     if first.config is None:
         _print_refused_config(first, options)
-        errors_found = (finding for finding in first.findings if finding.severity is Severity.ERROR)
-        _tell_of_refusal(options.path, format_findings(errors_found), plugins, log)
+        found = [finding for finding in first.findings if finding.severity is Severity.ERROR]
+        _tell_of_refusal(options.path, format_findings(found), [each.file for each in found], plugins, log)
         return 1
     for advisory in format_advisories(first.findings):
         log.warning("%s", advisory)
     if not _check_process_start(first.config, log):
-        _tell_of_refusal(options.path, "it cannot start any process; see its log", plugins, log)
+        _tell_of_refusal(options.path, "it cannot start any process; see its log", (), plugins, log)
         return 1
     configure = _LoggingConfigurator()
     configure(first.config.logging)
@@ -193,10 +192,11 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
         pid=os.getpid(),
         supervisor=supervisor,
         instance_lock=lock if sys.platform == "linux" else None,
+        refusal_record=RefusalRecord.locate(os.environ, options.path),
         plugin_importer=PluginImporter(threads, log),
     )
     _tune_garbage_collector()
-    return anyio.run(_run, first, first.config, deps, options.path)
+    return anyio.run(_run, first, first.config, deps)
 
 
 def _check_process_start(config: Config, log: logging.Logger) -> bool:
@@ -243,12 +243,10 @@ def _tune_garbage_collector() -> None:
     gc.set_threshold(20_000, 20, 20)
 
 
-async def _run(first: LoadResult, config: Config, deps: Dependencies, path: str) -> int:
+async def _run(first: LoadResult, config: Config, deps: Dependencies) -> int:
     if deps.instance_lock is not None and (refusal := await deps.instance_lock.acquire(config)):
         print_refusal(refusal, as_json=deps.is_log_json)
         return 1
-    with suppress(OSError):  # This includes the timeout. A home directory that hangs must not hold up the jobs.
-        await deps.seams.threads.run(lambda: RefusalRecord.locate(os.environ, path).clear(), timeout=1.0)
     code = await assemble(first, config, deps).run()
     ignore_late_signals()
     return code

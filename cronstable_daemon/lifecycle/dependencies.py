@@ -20,6 +20,7 @@ from cronstable_daemon.engine.state.client import MakeStore
 from cronstable_daemon.lifecycle.host import Seams
 from cronstable_daemon.lifecycle.instance_lock import InstanceLock
 from cronstable_daemon.lifecycle.plugin_imports import PluginImporter
+from cronstable_daemon.lifecycle.refusal_record import RefusalRecord
 from cronstable_daemon.lifecycle.services import MakeService
 
 type Phase = Literal["starting", "ready", "reloading", "stopping"]
@@ -64,5 +65,6 @@ class Dependencies(Struct, frozen=True, kw_only=True):
     """None if no service manager expects messages."""
     instance_lock: InstanceLock | None
     """The lock that the daemon has acquired, or None if it needs none."""
+    refusal_record: RefusalRecord
     plugin_importer: PluginImporter | None = None
     """None if the ``make_`` functions do not use the factories of the plugins."""

@@ -15,6 +15,7 @@ from cronstable.model.config_faults import BEGINNINGS, ReloadCause
 from cronstable.model.finding import Severity
 from cronstable.plugin.contract.host import ReloadHealth
 from cronstable.plugin.contract.system import Threads
+from cronstable.plugin.descriptors import Section
 from cronstable_daemon.lifecycle import reload_rules as rules
 
 LOAD_DEADLINE: Seconds = 120.0
@@ -64,6 +65,11 @@ class Reloader:
     def has_faults_of_start(self) -> bool:
         """True while the daemon lacks a part of the configuration that it has started with."""
         return self._config is self._first.config and bool(self._config.faults)
+
+    @property
+    def reporters_of_start(self) -> tuple[Section, ...]:
+        """The ``report`` blocks that can tell of the faults of the start, best first. Empty without such faults."""
+        return self._first.reporters if self.has_faults_of_start else ()
 
     def report_faults(self, config: Config) -> None:
         """Report the parts of ``config`` that cannot be used, or the last reload as complete if there are none."""

@@ -22,7 +22,7 @@ _CAUSES: Final = ("backend", "peer-untrusted", "peer-unreachable", "node-unreach
 
 @click.command("health", epilog=EPILOG)
 @click.option("--live", is_flag=True, help="Only check that the daemon answers, even if it is starting or stopping.")
-@click.option("--strict", is_flag=True, help="Also fail for a problem with a store, a peer, the leader or stdout.")
+@click.option("--strict", is_flag=True, help="Also fail for a problem that is otherwise a warning.")
 @click.option("--wait", type=Length(0, 86_400), default=0, help="Keep trying for this long.")
 @click.option("--json", "as_json", is_flag=True, help="Print the API's response.")
 @node_options
@@ -33,8 +33,8 @@ def health_command(node: NodeClient, live: bool, strict: bool, wait: Seconds, as
     cronstable health --url http://127.0.0.1:8080
     cronstable health --strict --wait 60
 
-    A ready node may still lack a store, a trusted peer, a leader or a reader of its output. That is a warning, and with
-    --strict a failure.
+    A ready node may still lack a store, a trusted peer, a leader, a reader of its output, or the jobs of a file with
+    errors. That is a warning, and with --strict a failure.
     """
     if live and strict:
         raise click.UsageError("--live checks less and --strict checks more; use one of them")

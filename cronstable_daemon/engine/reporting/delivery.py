@@ -104,6 +104,7 @@ class QueuedMessage(Struct, eq=False):
     rest: Notifier | None = None  # sends it to only the recipients who still lack it
     copies: _Copies = field(default_factory=_Copies)
     audience: Audience = Audience.ALL
+    is_superseded: Callable[[], bool] = lambda: False  # another destination has it, so the backlog drops it
 
     @property
     def is_alert(self) -> bool:
@@ -193,6 +194,10 @@ class MessageDeliverer:
     def add(self, entry: QueuedMessage, section: Mapping[str, Json]) -> None:
         """Queue a message for one section of its reporter."""
         self._enqueue(self._open_target(entry.chain.reporter, section), entry)
+
+    def has_queued(self, subject: str) -> bool:
+        """Return True until each message of this subject has been delivered, given up or moved to a backlog."""
+        return any(chain.subject == subject for chain in self._chains)
 
     async def finish(self) -> None:
         """Deliver queued messages for at most ``SHUTDOWN_GRACE`` at shutdown, then drop the rest."""
@@ -319,6 +324,10 @@ class MessageDeliverer:
     async def _send_again(self, target: _Target, entry: QueuedMessage) -> bool:
         """Resend a report from the backlog once. Return True if it has left the backlog."""
         job = entry.backlog_key
+        if entry.is_superseded():
+            target.backlog.remove_oldest(job, self._clock.now().boot)
+            self._give_up(target, entry, "it has failed, and another destination has been told")
+            return True
         if not entry.is_delivered and await self._reroute(target, entry):
             target.backlog.remove_oldest(job, self._clock.now().boot)
             return True
@@ -387,7 +396,8 @@ class MessageDeliverer:
     async def _deliver(self, target: _Target, entry: QueuedMessage, attempts: int) -> tuple[str | None, bool]:
         """Send a message. Return the error (None on success), and whether a later try may succeed."""
         if await self._is_off(target):
-            entry.on_delivered()
+            if not entry.is_node_problem:  # Such a message may have another destination.
+                entry.on_delivered()
             self._undelivered.clear(_find_route(entry), target.key)
             return None, False
         try:

@@ -22,7 +22,7 @@ from cronstable.model.job import MASK_KEY, Job, Json
 from cronstable.model.output import choose_output, discard_output
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Message, QuorumLoss, Report
-from cronstable.plugin.descriptors import NotifierBackend
+from cronstable.plugin.descriptors import NotifierBackend, Section
 from cronstable.plugin.manager import Provided
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.pauses import PauseTracker
@@ -30,6 +30,7 @@ from cronstable_daemon.engine.journal.observer import Observers, RunObserver
 from cronstable_daemon.engine.reporting.audiences import Audience
 from cronstable_daemon.engine.reporting.delivery import Chain, MakeNotifier, MessageDeliverer, QueuedMessage
 from cronstable_daemon.engine.reporting.descriptions import name_event, name_page
+from cronstable_daemon.engine.reporting.first_choice import send_to_first
 from cronstable_daemon.engine.reporting.rules.pages import OpenPages
 from cronstable_daemon.engine.reporting.sections import SectionParser, get_sections
 
@@ -189,6 +190,13 @@ class ReportSender(RunObserver):
             self._submit(message, config.sections.get("notify", {}).get("report"), "")
         elif self.is_selected(event, stops_jobs=stops_jobs):
             self._submit(message, config.shared_reporters, "")
+
+    async def announce_to_first(
+        self, message: HealthChange, blocks: Sequence[Section], on_delivered: Callable[[], None]
+    ) -> None:
+        """Send a node's event through the first of these ``report`` blocks that delivers it."""
+        choices = map(self._sections.select, blocks)  # Most blocks are never needed, so they are not parsed.
+        await send_to_first(message, choices, on_delivered, self._deliverer, self._clock)
 
     def announce_to_owner(self, message: HealthChange, mailto: Json) -> None:
         """Queue a node's event for a section of ``mailto``, unless ``announce`` sends the event there."""

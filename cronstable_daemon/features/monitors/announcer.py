@@ -38,6 +38,13 @@ class Watch(Protocol):
         """Look at this node and at the statuses of the others. ``now`` is a boot time."""
 
 
+class Sender(Protocol):
+    """Chooses the destinations of a watch's messages, as ``ReportSender`` does."""
+
+    def is_selected(self, event: str, *, stops_jobs: bool = False) -> bool: ...
+    def announce(self, message: HealthChange) -> None: ...
+
+
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ProblemAnnouncer:
     """Sends the messages of one ``Watch``.
@@ -54,6 +61,7 @@ class ProblemAnnouncer:
     _state: StateClient
     _statuses: StatusExchange
     _reports: ReportSender
+    _sender: Sender
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -67,7 +75,7 @@ class ProblemAnnouncer:
 
     def get_notice(self) -> Notice | None:
         """Return the last notice, or None if this node sends no messages about the topic."""
-        return self._notice if self._is_selected(self._make_watch()) else None
+        return self._notice if self._is_selected(self._make_watch(), self._sender) else None
 
     async def run(self) -> None:
         """Check until cancelled."""
@@ -75,19 +83,21 @@ class ProblemAnnouncer:
             self._config_loaded.clear()
             watch = self._make_watch()
             try:
-                while self._is_selected(watch):
+                while self._is_selected(watch, self._sender):
                     self._check(watch)
-                    if self._state.is_open and self._stored != self._notice:
+                    # If only a job's alert hears of the problem, no later daemon would close the stored notice.
+                    is_kept = self._is_selected(watch, self._reports)
+                    if is_kept and self._state.is_open and self._stored != self._notice:
                         await self._merge_stored(watch.topic)
                     await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
             finally:
                 self._statuses.share_notice(watch.topic, None, "")
             await self._config_loaded.wait()
 
-    def _is_selected(self, watch: Watch) -> bool:
+    def _is_selected(self, watch: Watch, sender: Sender) -> bool:
         if self._stops_jobs and self._loaded.config.cluster is None:
             return False
-        return any(self._reports.is_selected(event, stops_jobs=self._stops_jobs) for event in watch.events)
+        return any(sender.is_selected(event, stops_jobs=self._stops_jobs) for event in watch.events)
 
     def _check(self, watch: Watch) -> None:
         others = [each.status for each in self._statuses.list_received() if each.is_alive]
@@ -118,7 +128,7 @@ class ProblemAnnouncer:
         self._notice = Notice(max(int(wall), self._notice.order + 1), is_open, node)
         if node != _NO_MESSAGE:
             hostname = self._loaded.hostname
-            self._reports.announce(HealthChange(event, node, wall, detail, hostname, self._stops_jobs, cause))
+            self._sender.announce(HealthChange(event, node, wall, detail, hostname, self._stops_jobs, cause))
 
     async def _merge_stored(self, topic: str) -> None:
         """Keep the later of this node's notice and the stored one, in both places. The next check confirms a write."""

@@ -1,11 +1,10 @@
 """Finds that nodes keep failing to reload their files, and that all have loaded them."""
 
-import re
 from collections.abc import Sequence
 from typing import Final
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.model.config_faults import ReloadCause, shorten_errors
+from cronstable.model.config_faults import ReloadCause, drop_positions, shorten_errors
 from cronstable_daemon.features.cluster_view.rules.node_status import NodeStatus, shorten_error
 from cronstable_daemon.features.monitors.rules.problems import Causes, DeploymentFault, Problem, Verdict
 from cronstable_daemon.lifecycle.reload import Reloader
@@ -32,12 +31,9 @@ class FailingReloads:
         errors[self._loaded.node] = shorten_errors(own_errors)
         failing = sorted(node for node, error in errors.items() if error)
         self._fault.record(now, failing, errors.keys() - failing, is_in_contact=is_in_contact)
-        # An edit can move an error to another line, or to another position in a list.
-        self._own_causes.record(now, re.sub(r":\d+|\[\d+\]", "", health.faults or own_errors).splitlines())
+        self._own_causes.record(now, drop_positions(health.faults or own_errors).splitlines())
         config = self._loaded.config
-        # Errors at a start cost runs from now on. In a cluster, they may only be a step of a deployment.
-        is_urgent = self._reloader.has_faults_of_start and config.cluster is None and not config.min_problem_duration
-        if not (failing and (is_urgent or self._fault.is_lasting(now, config.min_problem_duration))):
+        if not (failing and (self._is_urgent() or self._fault.is_lasting(now, config.min_problem_duration))):
             return Verdict(own, is_over=self._fault.is_over(now), cause=own_cause)
         first, *rest = failing
         also = f"; the reload also fails on {', '.join(rest)}" if rest else ""
@@ -45,3 +41,11 @@ class FailingReloads:
         causes = {each.node: each.causes.get(self.topic, "") for each in others} | {self._loaded.node: own_cause}
         problem = Problem(first, errors[first] + also, causes[first])
         return Verdict(own, problem, has_new_cause=has_new_cause, cause=own_cause)
+
+    def _is_urgent(self) -> bool:
+        """Return True if the errors of the start cost runs from now on, and the site has not asked for a wait."""
+        config = self._loaded.config
+        if not self._reloader.has_faults_of_start or config.min_problem_duration:
+            return False
+        # In a cluster, a missing user or secret may only be a step of a deployment.
+        return config.cluster is None or config.lacks_jobs

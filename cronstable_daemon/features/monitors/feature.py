@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from cronstable_daemon.engine.journal.observer import RunObserver
 from cronstable_daemon.features.cluster_view.feature import ClusterViewFeature
-from cronstable_daemon.features.monitors.announcer import ProblemAnnouncer, Watch
+from cronstable_daemon.features.monitors.announcer import ProblemAnnouncer, Sender, Watch
 from cronstable_daemon.features.monitors.different_jobs import DifferentJobs
 from cronstable_daemon.features.monitors.failing_reloads import FailingReloads
 from cronstable_daemon.features.monitors.lateness import LatenessWatch
@@ -14,6 +14,7 @@ from cronstable_daemon.features.monitors.peer_faults import PeerFaults
 from cronstable_daemon.features.monitors.pinned_jobs import PinnedJobs
 from cronstable_daemon.features.monitors.silent_nodes import SilentNodes
 from cronstable_daemon.features.monitors.sla_facts import SlaFactReader
+from cronstable_daemon.features.monitors.start_errors import StartErrorSender
 from cronstable_daemon.features.monitors.stopped_jobs import StoppedJobFinder, StoppedJobs
 from cronstable_daemon.features.monitors.store_events import StoreEvents
 from cronstable_daemon.features.monitors.stream_watch import StreamWatch
@@ -90,8 +91,19 @@ class MonitorsFeature(Feature):
         loaded = core.loaded_config
         finder = StoppedJobFinder(loaded, core.cluster_manager, view.differences, view.status_exchange)
         self._stopped_job_finder = finder
+        self._start_errors = StartErrorSender(
+            tasks=core.tasks,
+            loaded=loaded,
+            reloader=core.reloader,
+            reports=core.report_sender,
+            record=deps.refusal_record,
+            threads=deps.seams.threads,
+            clock=core.clock,
+        )
 
-        def make_announcer(make_watch: Callable[[], Watch], *, stops_jobs: bool = False) -> ProblemAnnouncer:
+        def make_announcer(
+            make_watch: Callable[[], Watch], sender: Sender = core.report_sender, *, stops_jobs: bool = False
+        ) -> ProblemAnnouncer:
             return ProblemAnnouncer(
                 make_watch=make_watch,
                 stops_jobs=stops_jobs,
@@ -100,6 +112,7 @@ class MonitorsFeature(Feature):
                 state=core.state_client,
                 statuses=view.status_exchange,
                 reports=core.report_sender,
+                sender=sender,
                 clock=core.clock,
             )
 
@@ -107,7 +120,7 @@ class MonitorsFeature(Feature):
         self._announcers = [
             differences,
             make_announcer(lambda: StoppedJobs(loaded, finder, differences.get_notice, core.clock), stops_jobs=True),
-            make_announcer(lambda: FailingReloads(loaded, core.reloader)),
+            make_announcer(lambda: FailingReloads(loaded, core.reloader), self._start_errors),
             make_announcer(lambda: NodeCount(loaded, core.state_client, view.shared_runs)),
         ]
         self._peer_faults = PeerFaults(deps.plugin_importer, core.report_sender, view.status_exchange)
@@ -139,7 +152,12 @@ class MonitorsFeature(Feature):
         return Phases(
             service_loops=[self.stream_watch.run, self._lateness_watch.run, self._stuck_runs.run],
             on_stop=[self._lateness_watch.check],
-            on_load=[self._store_events.load, self._silent_nodes.load, *(each.load for each in self._announcers)],
+            on_load=[
+                self._store_events.load,
+                self._silent_nodes.load,
+                self._start_errors.load,
+                *(each.load for each in self._announcers),
+            ],
             scheduling_loops=[
                 self.pinned_jobs.run,
                 self._store_events.run,

@@ -1,4 +1,4 @@
-"""Remembers that a refused start has been told, so that a supervisor's next try sends nothing."""
+"""Remembers that the errors of a start have been told, so that the next try or the next container sends nothing."""
 
 import hashlib
 import os
@@ -10,6 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
+from cronstable.model.config_faults import drop_positions
 from cronstable.system.node_files import NodeFiles, StateDirectoryFiles
 
 REMINDER_AFTER: Final[Seconds] = 86_400.0
@@ -18,7 +19,7 @@ _KEY: Final = "refused-start"
 
 
 class _Refusal(Struct, frozen=True):
-    """The hash of the errors, when they first refused a start, and when the next message is due."""
+    """The hash of the errors, when a start first had them, and when the next message is due."""
 
     errors: str
     since: float
@@ -26,7 +27,7 @@ class _Refusal(Struct, frozen=True):
 
 
 class RefusalRecord:
-    """The last refusal, in the first of the ``places`` that takes it. Its methods block."""
+    """The last errors of a start, refused or not, in the first of the ``places`` that takes it. Its methods block."""
 
     def __init__(self, places: list[NodeFiles]) -> None:
         self._places = places
@@ -59,7 +60,7 @@ class RefusalRecord:
                 return
 
     def clear(self) -> None:
-        """Forget the last refusal, so that the same errors are told again after a start that succeeds."""
+        """Forget the errors after their repair, so that they are told again if they come back."""
         for place in self._places:
             with suppress(OSError):
                 if place.read(_KEY):
@@ -76,4 +77,4 @@ class RefusalRecord:
 
 
 def _hash(errors: str) -> str:
-    return hashlib.sha256(errors.encode("utf-8", "surrogatepass")).hexdigest()
+    return hashlib.sha256(drop_positions(errors).encode("utf-8", "surrogatepass")).hexdigest()
