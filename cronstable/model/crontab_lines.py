@@ -17,6 +17,7 @@ from itertools import pairwise
 from typing import Final
 
 from cronstable.model.job import Job
+from cronstable.model.job_edits import reads_name
 from cronstable.model.redaction import is_secret_variable
 from cronstable.model.runs import RunRecord, is_skipped_start
 
@@ -84,6 +85,7 @@ class CrontabLines:
         self.moves: Mapping[str, str | None] = {}
         self.version = 0
         self._lasting: frozenset[str] = frozenset()  # the names that do not depend on a line's number
+        self._name_readers: frozenset[str] = frozenset()  # those of them whose command reads the name
         self._by_prefix: dict[tuple[str, ...], str] = {}
         self._former_names: dict[str, list[str]] | None = None
 
@@ -95,6 +97,7 @@ class CrontabLines:
             self.moves = {}
             return
         self._lasting = frozenset(name for name, job in jobs.items() if not is_named_by_line(job))
+        self._name_readers = frozenset(name for name in self._lasting & self.keys.keys() if reads_name(jobs[name]))
         for name, key in self.keys.items():
             known = tuple((min(since, now), each) for since, each in self.history.get(name, ()))
             self.history[name] = _shorten((*known, (now, key)))
@@ -118,7 +121,8 @@ class CrontabLines:
         former = [(name, key) for name in lasting for _, key in self.history[name]]
         self._by_prefix = {}
         for name, key in (*self.keys.items(), *former):
-            for length in (1, 2, 3, 4):
+            # As in `find_renames`, a line that reads its name takes over only from one with its schedule.
+            for length in (2, 3, 4) if name in self._name_readers else (1, 2, 3, 4):
                 self._by_prefix.setdefault(tuple(key.split(".")[:length]), name)
         self.version += 1
         self._former_names = None

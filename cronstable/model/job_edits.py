@@ -1,16 +1,50 @@
 """The facts about jobs by which a node and ``cronstable diff`` judge an edit."""
 
 import hashlib
+import re
 from collections import Counter
-from collections.abc import Hashable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
+from msgspec import Struct
+
+from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job, has_on_paused
 from cronstable.model.job_rules import JobRules
 from cronstable.model.policies import OnMissed
 
 WORK_KEYS: Final = ("command", "workingDirectory", "user", "onNodes", "environment", "env_file", "params")
 """The keys that ``identify_work`` covers, besides the section of a runner. Of ``params``, only the defaults count."""
+_NAME_VARIABLE: Final = re.compile(r"CRONSTABLE_JOB_NAME\b")
+_NAME_IN_TEMPLATE: Final = re.compile(r"\{[{%][^{}]*(?<![\w.'\"])name\b")
+"""Matches the variable ``name`` in a tag, but not ``params.name``."""
+
+
+class Work(Struct, frozen=True):
+    """What a job is recognized by after a rename. ``digest`` identifies what it does, and is empty if unknown.
+
+    ``schedule`` identifies its schedule and zone. It is empty if unknown, and may be so unless the job ``reads_name``.
+    """
+
+    digest: str
+    schedule: str = ""
+
+
+def reads_name(job: Job) -> bool:
+    """Return True if the command or the runner's section uses the job's name, so that the name may choose the work.
+
+    A script that reads the variable itself cannot be seen here.
+    """
+    section = job.options.raw.get(job.runner) if job.runner else None
+    if _NAME_VARIABLE.search(ascii((job.command, section))):
+        return True
+    body = section.get("body") if isinstance(section, Mapping) else None
+    return isinstance(body, str) and _NAME_IN_TEMPLATE.search(body) is not None
+
+
+def describe_work(job: Job) -> Work:
+    """Return what ``find_renames`` compares of a job."""
+    return Work(identify_work(job), identify_schedule(job) if reads_name(job) else "")
 
 
 def identify_work(job: Job) -> str:
@@ -22,19 +56,29 @@ def identify_work(job: Job) -> str:
     return hashlib.blake2b(text.encode("ascii"), digest_size=3).hexdigest()
 
 
-def find_renames(gone: Mapping[str, Hashable], added: Mapping[str, Hashable]) -> dict[str, str]:
+def find_renames(gone: Mapping[str, Work], added: Mapping[str, Work]) -> dict[str, str]:
     """Return the new name of each job that is gone, if only it and one added job do the same work.
 
-    Both arguments identify the work of each job, unless the value is empty.
+    A job that reads its name must also keep its schedule. Otherwise it is likely another customer's job.
     """
-    counts = Counter([*gone.values(), *added.values()])
-    added_by_work = {work: name for name, work in added.items()}
-    renames = {}
+    pairs = pair_by_work(gone, added)
+    return {old: new for old, new in pairs.items() if not _is_moved(gone[old], added[new])}
+
+
+def pair_by_work(gone: Mapping[str, Work], added: Mapping[str, Work]) -> dict[str, str]:
+    """Return the added job for each one that is gone, if only these two have their digest."""
+    counts = Counter(work.digest for work in (*gone.values(), *added.values()))
+    added_by_digest = {work.digest: name for name, work in added.items()}
+    pairs = {}
     for name, work in gone.items():
-        is_only_pair = work in added_by_work and counts[work] == 2
-        if work and is_only_pair:
-            renames[name] = added_by_work[work]
-    return renames
+        is_only_pair = work.digest in added_by_digest and counts[work.digest] == 2
+        if work.digest and is_only_pair:
+            pairs[name] = added_by_digest[work.digest]
+    return pairs
+
+
+def _is_moved(old: Work, new: Work) -> bool:
+    return bool(old.schedule and new.schedule) and old.schedule != new.schedule
 
 
 def list_counted(jobs: Mapping[str, Job], rules: JobRules) -> list[str]:

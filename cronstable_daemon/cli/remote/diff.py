@@ -179,6 +179,9 @@ def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator
         effect = f"{old} keeps its past and any active run, which {new} can overlap"
         remedy = "rename it first, and reuse the name in a later edit, when the run has ended"
         yield f"{old}: its work moves to {new}, but that is no rename while the name is in use; {effect}; {remedy}"
+    for old, new in successors.moved.items():
+        effect = f"{new} reads its own name and has another schedule or zone, so it gets no pause or history from it"
+        yield f"{old}: {effect}; if both are one job, rename it first, and move it in a later edit"
     for entry in entries:
         name = str(entry.get("name"))
         retry = entry.get("retry")

@@ -2,7 +2,7 @@
 
 import os
 from collections import Counter
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC
 from typing import Final
@@ -13,11 +13,12 @@ from cronstable.config.files import is_crontab
 from cronstable.config.zones import find_local_zone, find_zone
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule_text
+from cronstable.cron.lint import get_zone_name
 from cronstable.model.crontab_lines import CrontabLines
 from cronstable.model.definition import definitions, seal
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, JobOptions, Json
-from cronstable.model.job_edits import WORK_KEYS, find_renames
+from cronstable.model.job_edits import WORK_KEYS, Work, find_renames, pair_by_work, reads_name
 from cronstable_daemon.builtin.answers.jobs import DefinitionJson
 from cronstable_daemon.cli.remote.client import to_object
 
@@ -29,12 +30,14 @@ class Successors(Struct):
 
     ``doubtful``: the jobs for which that depends on hidden values that could not be compared.
     ``reused``: the job that gets the work of each changed job. That is no rename, because a name stays in use.
+    ``moved``: the job that would be the new name of an ended one, but reads its name and has another schedule.
     """
 
     renamed: dict[str, str] = {}
     ended: list[str] = []
     doubtful: list[str] = []
     reused: dict[str, str] = {}
+    moved: dict[str, str] = {}
 
 
 def to_mapping(value: Json) -> Mapping[str, Json]:
@@ -49,7 +52,10 @@ def is_file_key(name: str) -> bool:
 
 def read_old_schedule(row: DefinitionJson) -> Schedule:
     """Return the schedule of a running job, without its calendars. One that cannot be read here has no times."""
-    keys, name = to_mapping(row.get("keys")), str(row.get("name"))
+    return _read_schedule(str(row.get("name")), to_mapping(row.get("keys")))
+
+
+def _read_schedule(name: str, keys: Mapping[str, Json]) -> Schedule:
     written = to_mapping(keys.get("schedule")) or {"line": keys.get("schedule")}
     default = find_local_zone(os.environ) if keys.get("utc") is False else UTC
     zone = (find_zone(str(keys["timezone"])) if keys.get("timezone") else None) or default
@@ -131,25 +137,35 @@ def _follow_work(
     names = [*WORK_KEYS, *{job.runner for job in added if job.runner}]
     sources = [*(str(row.get("source")) for row in gone.values()), *(job.source for job in added)]
     folders = sorted({os.path.join(os.path.dirname(each), "") for each in sources}, key=len, reverse=True)
-    old, new = dict[str, Hashable](), dict[str, Hashable]()
+    old, new = dict[str, Work](), dict[str, Work]()
     candidates: dict[str, list[tuple[tuple[str, bytes], ...]]] = {}  # the hidden values, by the visible ones
     for job, definition in definitions(added):
         visible = _describe_work(definition.keys, names, folders)
         comparable = definition.hidden if key else {}
         hidden = tuple((name, comparable[name]) for name in names if name in comparable)
-        new[job.name] = visible, hidden
+        schedule = _describe_schedule(job.name, definition.keys) if reads_name(job) else ""
+        new[job.name] = Work(ascii((visible, hidden)), schedule)
         candidates.setdefault(visible, []).append(hidden)
     for old_name, row in gone.items():
         visible = _describe_work(to_mapping(row.get("keys")), names, folders)
         seals = to_object(row.get("hidden"))
         for hidden in candidates.get(visible, ()):
             if key is None or all(seal(key, old_name, name, value) == seals.get(name) for name, value in hidden):
-                old[old_name] = visible, hidden
+                old[old_name] = Work(
+                    ascii((visible, hidden)), _describe_schedule(old_name, to_mapping(row.get("keys")))
+                )
                 break
         if key is None and old_name in old and not seals.keys().isdisjoint(names):
             found.doubtful.append(old_name)
     found.renamed |= find_renames(old, new)
+    found.moved |= {name: other for name, other in pair_by_work(old, new).items() if name not in found.renamed}
     found.ended += (name for name in gone if name not in found.renamed)
+
+
+def _describe_schedule(name: str, keys: Mapping[str, Json]) -> str:
+    """Return a text that is equal for jobs with the same schedule, calendars and zone."""
+    zone = get_zone_name(_read_schedule(name, keys))
+    return dump_canonical([keys.get("schedule"), keys.get("except"), zone])
 
 
 def _describe_work(keys: Mapping[str, Json], names: Iterable[str], folders: Sequence[str]) -> str:

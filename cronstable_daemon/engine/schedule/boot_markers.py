@@ -17,7 +17,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job, Json
-from cronstable.model.job_edits import find_renames, identify_work
+from cronstable.model.job_edits import Work, describe_work, find_renames
 from cronstable.plugin.contract.system import FileSystem, Threads
 from cronstable_daemon.engine.journal.active import ActiveRuns
 from cronstable_daemon.engine.schedule.rules.reboot import (
@@ -159,7 +159,8 @@ class BootMarkers:
         if (boot := await self._identify_boot()) is None:
             return
         line_key = self._loaded.names.lines.keys.get(job.name, "")
-        start = CopiedStart(job.name, "" if line_key else identify_work(job), line_key, job_set, self._clock.now().wall)
+        work = Work("") if line_key else describe_work(job)
+        start = CopiedStart(job.name, work.digest, line_key, job_set, self._clock.now().wall, work.schedule)
         current = ("", self._loaded.config.job_set_id)
         starts = [each for each in self._list_copied(boot) if each.job_set in current]
         if not any(structs.replace(each, at=start.at) == start for each in starts):
@@ -185,7 +186,7 @@ class BootMarkers:
         if self._versions.is_read:
             return {}
         jobs = self._loaded.jobs
-        known = {each.job: each.work for each in starts}
+        known = {each.job: Work(each.work, each.schedule) for each in starts}
         gone = {name: work for name, work in known.items() if name not in jobs}
         added = (job for job in jobs.values() if job.schedule.reboot and job.name not in known)
-        return find_renames(gone, {job.name: identify_work(job) for job in added})
+        return find_renames(gone, {job.name: describe_work(job) for job in added})

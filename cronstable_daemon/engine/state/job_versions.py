@@ -16,7 +16,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, is_every_node
-from cronstable.model.job_edits import list_counted
+from cronstable.model.job_edits import list_counted, reads_name
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.state.client import StateClient
@@ -241,7 +241,7 @@ class JobVersions:
             raise OSError("the state store does not answer")
         now = self._clock.now().wall
         by_owner = [*follow_lines(peer, self._loaded.names.lines.find_job, self._jobs)]
-        versions = add_earlier_versions(own.versions, by_owner, created_at, int(now))
+        versions = add_earlier_versions(own.versions, by_owner, created_at, int(now), self._list_name_readers())
         if set(versions) == set(own.versions):
             return False
         if not self._write_versions(StoredVersions(versions, now)):
@@ -264,7 +264,10 @@ class JobVersions:
         self, versions: Sequence[JobVersion], loaded: Mapping[str, JobVersion], at: EpochSeconds
     ) -> list[JobVersion]:
         left_out = {each.job: each for each in self._select_left_out(versions)}
-        return apply_edit(versions, {**left_out, **loaded}, {*left_out, *self._jobs}, at)
+        return apply_edit(versions, {**left_out, **loaded}, {*left_out, *self._jobs}, at, self._list_name_readers())
+
+    def _list_name_readers(self) -> set[str]:
+        return {name for name, job in self._jobs.items() if reads_name(job)}
 
     def _select_left_out(self, versions: Sequence[JobVersion]) -> list[JobVersion]:
         """Return the versions that stay in force without their job. Any missing job may be in a file with errors."""

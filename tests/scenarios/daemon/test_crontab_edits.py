@@ -178,3 +178,18 @@ async def test_a_reboot_job_runs_as_often_as_the_list_says(keys, job, runs, word
             await anyio.sleep(5)
             await node.stop()
         assert len(fleet.starts) == runs
+
+
+@pytest.mark.parametrize("how", ["reload", "restart"])
+@pytest.mark.parametrize(("hour", "is_paused"), [(3, True), (4, False)])
+@virtual
+async def test_a_line_that_reads_its_name_is_renamed_only_with_the_same_schedule(how, hour, is_paused):
+    def write(name, hour):
+        return [f"# cronstable: name={name}", f"0 {hour} * * * echo $CRONSTABLE_JOB_NAME"]
+
+    async with Crontabs(write("acme", 3), state="local").running() as fleet:
+        node = await fleet.start()
+        await node.do(Pause("acme", LATER))
+        node = await fleet.edit(node, write("zenith", hour), how)
+        await fleet.wait_until(1)
+        assert ("zenith" in node.snapshot().paused) == is_paused

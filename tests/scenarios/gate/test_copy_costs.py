@@ -17,7 +17,7 @@ async def test_a_change_beside_a_pattern_costs_the_same_however_many_jobs_it_mat
         await type_in(node, "pause j*")
         await anyio.sleep(1)
         with (
-            patch.object(pause_copy, "identify_work", wraps=pause_copy.identify_work) as hashed,
+            patch.object(pause_copy, "describe_work", wraps=pause_copy.describe_work) as hashed,
             patch.object(pause_copy, "_drop_names", wraps=pause_copy._drop_names) as copied,
         ):
             await type_in(node, "resume j7")

@@ -182,6 +182,17 @@ async def test_a_job_with_the_same_command_gets_neither_the_pause_nor_the_reboot
         assert list_started(await restart_in_outage(site, node)) == ["second", "twin"]
 
 
+@pytest.mark.parametrize(("zone", "started"), [("UTC", []), ("Asia/Tokyo", ["new", "new-worker"])])
+@virtual
+async def test_jobs_that_read_their_names_are_renamed_only_with_the_same_zone(zone, started):
+    bill, serve = ({"command": f"{verb} $CRONSTABLE_JOB_NAME"} for verb in ("bill", "serve"))
+    async with OneMachine(job(**bill), worker(**serve)).running() as site:
+        node = await start_all(site)
+        await do(node, Pause("import", HOUR))
+        site.jobs = [job("new", timezone=zone, **bill), worker("new-worker", timezone=zone, **serve)]
+        assert list_started(await restart_in_outage(site, node)) == started
+
+
 @virtual
 async def test_the_lines_of_a_crontab_may_move_during_the_outage():
     lines = ["* * * * * echo paused", "@reboot echo worker"]

@@ -1,5 +1,7 @@
 """A pause belongs to its job, and not to the name that the job had."""
 
+import json
+
 import anyio
 import pytest
 
@@ -132,3 +134,46 @@ async def test_a_child_that_waits_for_the_end_of_its_pause_waits_on_under_its_ne
         await site.wait_until(130)
         assert [each.job for each in site.starts] == ["export", "new"]
         await expect(site.running_nodes[0], 0)
+
+
+BILL = 'bill "$CRONSTABLE_JOB_NAME"'
+
+
+@pytest.mark.rotate("setup")
+@pytest.mark.parametrize("setup", SETUPS)
+@pytest.mark.parametrize("how", ["reload", "restart", "outage"])
+@virtual
+async def test_a_new_customer_does_not_get_the_pause_of_one_who_has_left(setup, how):
+    async with setup(make_job("acme", BILL, schedule="0 3 * * *")).running() as site:
+        await site.start_all()
+        await type_in(await site.wait_for_leader(), "pause acme --for 1d")
+        await anyio.sleep(6)
+        await roll_out(site, make_job("zenith", BILL), how=how)
+        await site.wait_for_leader()
+        assert await list_next_starts(site) == ["zenith"]
+        assert not any("zenith" in paused for paused in list_paused(site))
+
+
+@pytest.mark.parametrize("setup", [OneMachine, Containers])
+@virtual
+async def test_a_job_that_reads_its_name_stays_paused_if_it_is_renamed_first_and_moved_later(setup):
+    async with setup(make_job("old", BILL, schedule="0 3 * * *")).running() as site:
+        await site.start_all()
+        await type_in(await site.wait_for_leader(), "pause old --for 1d")
+        for job in (make_job("new", BILL, schedule="0 3 * * *"), make_job("new", BILL)):
+            await roll_out(site, job, how="restart")
+            assert await list_next_starts(site) == []
+            assert list_paused(site) == [["new"]] * len(site.machines)
+
+
+@pytest.mark.parametrize(("schedule", "warns"), [("* * * * *", False), ("0 3 * * *", True)])
+@virtual
+async def test_diff_warns_of_a_rename_that_also_moves_a_job_that_reads_its_name(tmp_path, schedule, warns):
+    async with OneMachine(make_job("old", BILL, workingDirectory="/")).running() as site:
+        jobs = [make_job("new", BILL, workingDirectory="/", schedule=schedule)]
+        (path := tmp_path / "jobs.yaml").write_text(json.dumps({"jobs": jobs}))
+        said = (await type_in(await site.start(), f"diff {path}")).text
+        assert ("rename it first, and move it in a later edit" in said, "> " in said.replace("-> ", "")) == (
+            warns,
+            not warns,
+        )

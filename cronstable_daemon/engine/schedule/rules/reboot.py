@@ -80,10 +80,11 @@ class Marker(Struct, frozen=True):
         return found | {"survived": True} if self.survived else found
 
 
-class CopiedStart(Struct, frozen=True):
+class CopiedStart(Struct, frozen=True, omit_defaults=True):
     """A job that had run by the wall time ``at``. The line of a crontab has a ``line_key`` in place of ``work``.
 
     ``job_set`` is empty if the job runs once for each boot, and not once for each job set.
+    ``schedule`` is that of ``Work``. Release 3.0 leaves it out.
     """
 
     job: str
@@ -91,6 +92,7 @@ class CopiedStart(Struct, frozen=True):
     line_key: str
     job_set: str
     at: float
+    schedule: str = ""
 
 
 class CopiedStarts(Struct, frozen=True):

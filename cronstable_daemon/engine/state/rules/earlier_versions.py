@@ -1,7 +1,7 @@
 """Adds the versions from before a node's store was created. Only a peer with an older store has them."""
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -10,14 +10,18 @@ from cronstable_daemon.engine.state.rules.versions import JobVersion, apply_edit
 
 
 def add_earlier_versions(
-    own: Sequence[JobVersion], peer: Sequence[JobVersion], created_at: EpochSeconds, now: EpochSeconds
+    own: Sequence[JobVersion],
+    peer: Sequence[JobVersion],
+    created_at: EpochSeconds,
+    now: EpochSeconds,
+    name_readers: Container[str] = (),
 ) -> list[JobVersion]:
     """Return the ``own`` versions, with the peer's for the time before each job's first one and before ``created_at``.
 
     If the peer has other jobs than this node, the difference counts as an edit at the creation of the store.
     """
     present = {each.job: each for each in own if each.until is None}
-    under_own_names = apply_edit(peer, present, present, now)
+    under_own_names = apply_edit(peer, present, present, now, name_readers)
     peer_by_job = _group(_drop_known_streams(under_own_names, own))
     own_by_job = _group(own)
     versions: list[JobVersion] = []

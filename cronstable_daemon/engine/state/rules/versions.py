@@ -17,7 +17,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.fingerprint import identify_schedule, read_schedule
 from cronstable.model.job import Job, JobOptions, has_on_paused, is_every_node
-from cronstable.model.job_edits import find_renames, identify_work, list_repairing
+from cronstable.model.job_edits import Work, find_renames, identify_work, list_repairing
 from cronstable.model.job_names import NameUse
 from cronstable.model.job_rules import JobRules
 from cronstable.model.policies import ClusterPolicy
@@ -150,12 +150,21 @@ def date_upgrade(loaded: Mapping[str, JobVersion], started_at: EpochSeconds) -> 
 
 
 def apply_edit(
-    known: Sequence[JobVersion], loaded: Mapping[str, JobVersion], names: Container[str], at: EpochSeconds
+    known: Sequence[JobVersion],
+    loaded: Mapping[str, JobVersion],
+    names: Container[str],
+    at: EpochSeconds,
+    name_readers: Container[str] = (),
 ) -> list[JobVersion]:
-    """Return the versions after the ``loaded`` jobs have come into force. ``names`` has all configured jobs."""
-    before = {each.job: each.work for each in known if each.until is None}
-    gone = {job: work for job, work in before.items() if job not in names}
-    renames = find_renames(gone, {job: each.work for job, each in loaded.items() if job not in before})
+    """Return the versions after the ``loaded`` jobs have come into force.
+
+    ``names`` has all configured jobs, and ``name_readers`` those that read their name.
+    """
+    before = {each.job: each for each in known if each.until is None}
+    gone = {job: Work(each.work, each.schedule) for job, each in before.items() if job not in names}
+    arrived = (each for job, each in loaded.items() if job not in before)
+    works = {each.job: Work(each.work, each.schedule if each.job in name_readers else "") for each in arrived}
+    renames = find_renames(gone, works)
     versions = []
     added = dict(loaded)
     for old in (_rename(each, renames) for each in known):

@@ -12,6 +12,7 @@ from cronstable.api import Exclusion, NamedCalendar, define_calendars
 from cronstable.config import load
 from cronstable.model.definition import definitions, seal, sealing_key
 from cronstable.model.job import Job
+from cronstable.model.job_edits import reads_name
 from cronstable.model.job_rules import JobRules
 from cronstable.plugin.manager import load_plugins
 from cronstable_daemon.cli.remote.diff import CalendarChange, Difference, _list_unreported, compare
@@ -61,6 +62,18 @@ def customer(name: str, value: str) -> dict[str, Any]:
     return {"name": name, "environment": [{"key": "CUSTOMER", "value": value}]}
 
 
+def replace_customer(work: dict[str, Any], **edit: Any) -> tuple[list[Any], list[Any]]:
+    return [work], [{**work, "name": "b", **edit}]
+
+
+def run_by(runner: str, **section: Any) -> dict[str, Any]:
+    return {"command": None, runner: section}
+
+
+BILL = {"command": 'bill "$CRONSTABLE_JOB_NAME"'}
+MOVED = "0 4 * * *"
+
+
 @pytest.mark.parametrize(
     ("old", "new", "renamed"),
     [
@@ -73,16 +86,57 @@ def customer(name: str, value: str) -> dict[str, Any]:
         ([{"params": {"R": {"default": "eu"}}}], [{"name": "b", "params": {"R": {"default": "us"}}}], {}),
         ([customer("a", "1")], [customer("b", "2")], {}),
         ([customer("a", "1"), customer("b", "2")], [customer("c", "2"), customer("d", "1")], {"a": "d", "b": "c"}),
+        (*replace_customer(BILL), {"a": "b"}),
+        (*replace_customer(BILL, timezone="UTC"), {"a": "b"}),
+        (*replace_customer(BILL | {"schedule": "H H * * *"}), {"a": "b"}),
+        (*replace_customer(BILL, schedule=MOVED), {}),
+        (*replace_customer(BILL, timezone="Asia/Tokyo"), {}),
+        (*replace_customer({"command": "bill ${CRONSTABLE_JOB_NAME}"}, schedule=MOVED), {}),
+        (*replace_customer({"command": ["sh", "-c", "bill $CRONSTABLE_JOB_NAME"]}, schedule=MOVED), {}),
+        (*replace_customer({"command": "bill $CRONSTABLE_JOB_NAMES"}, schedule=MOVED), {"a": "b"}),
+        (*replace_customer(run_by("ssh", hosts=["db1"], **BILL), schedule=MOVED), {}),
+        (*replace_customer(run_by("docker", image="bill", **BILL), schedule=MOVED), {}),
+        ([BILL, BILL | {"name": "b", "schedule": MOVED}], [BILL | {"name": "c"}], {}),
     ],
 )
 def test_the_renames_are_those_that_the_daemon_will_assume(jobs: Any, old: Any, new: Any, renamed: Any) -> None:
-    sides, versions = [jobs(*(BASE | each for each in side)) for side in (old, new)], []
+    def complete(keys: dict[str, Any]) -> dict[str, Any]:
+        return {key: value for key, value in (BASE | keys).items() if value is not None}
+
+    sides, versions = [jobs(*map(complete, side)) for side in (old, new)], []
     for at, side in enumerate(sides):
         by_name = {job.name: job for job in side}
-        versions = apply_edit(versions, describe_jobs(by_name, JobRules({}), {}, {}), by_name, at)
+        readers = {job.name for job in side if reads_name(job)}
+        versions = apply_edit(versions, describe_jobs(by_name, JobRules({}), {}, {}), by_name, at, readers)
     sealed, masked = (compare(running(sides[0], token), sides[1], "new", token).successors for token in ("t", None))
     assert sealed.renamed == {each.former_name: each.job for each in versions if each.former_name} == renamed
     assert ({name for name, _ in masked.renamed.items() ^ renamed.items()}, sealed.doubtful) == ({*masked.doubtful}, [])
+
+
+@pytest.mark.parametrize(("zone", "renamed"), [("Europe/Berlin", {"a": "b"}), ("Asia/Tokyo", {})])
+def test_a_child_that_reads_its_name_has_the_zone_of_its_parent(jobs: Any, zone: str, renamed: Any) -> None:
+    parents = BASE | {"name": "p", "timezone": "Europe/Berlin"}, BASE | {"name": "q", "timezone": zone}
+    old, new = (jobs(*parents, {"name": name, "after": parent, **BILL}) for name, parent in ("ap", "bq"))
+    assert compare(running(old), new, "new", None).successors.renamed == renamed
+
+
+@pytest.mark.parametrize(
+    ("body", "reads"),
+    [
+        ("{{ name }}", True),
+        ('{"customer": "{{name|upper}}"}', True),
+        ("{{ environment.CRONSTABLE_JOB_NAME }}", True),
+        ('{"name": "{{ run_id }}"}', False),
+        ("{{ environment.name }}", False),
+    ],
+)
+def test_the_body_of_a_request_can_read_the_name(jobs: Any, body: str, reads: bool) -> None:
+    old, new = (
+        jobs({"name": name, "schedule": schedule, "http": {"url": "http://app.invalid", "body": body}})
+        for name, schedule in (("a", "@daily"), ("b", MOVED))
+    )
+    found = compare(running(old, "t"), new, "new", "t").successors
+    assert (found.moved, found.renamed) == (({"a": "b"}, {}) if reads else ({}, {"a": "b"}))
 
 
 def test_equal_jobs_are_no_difference(jobs: Any) -> None:
