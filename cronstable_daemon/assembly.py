@@ -196,6 +196,7 @@ def _list_service_loops(parts: Components) -> list[Step]:
         parts.node_copy.run,
         parts.stored_waits.run,
         parts.counter_store.run,
+        parts.last_failure_store.run,
         parts.manifest_writer.run,
         parts.job_set_snapshots.run,
         parts.garbage_collector.run,
@@ -259,6 +260,7 @@ def _list_flush_steps(parts: Components, added: Phases) -> list[Step]:
         parts.scheduler.finish,
         parts.last_leader.finish,
         parts.counter_store.finish,
+        parts.last_failure_store.finish,
         parts.suppressed_copier.finish,
         parts.pause_copier.finish,
         # The features may still write to the state store.

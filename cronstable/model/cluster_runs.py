@@ -31,6 +31,7 @@ class JobRuns:
     ``missed``: the latest row of missed occurrences, unless a success or a dismissal has closed it.
     ``lost``: a (node, run) pair whose daemon was lost during the run, and which has no row yet.
     ``deciding``: the rows from which ``judge`` works out the state, oldest first. They may have left ``history``.
+    ``last_failure``: the end of the latest failed run that this node knows, even if the job has recovered since.
     """
 
     history: tuple[RunRecord, ...] = ()
@@ -44,6 +45,7 @@ class JobRuns:
     missed: RunRecord | None = field(default=None, repr=False)
     lost: tuple[str, LiveRun] | None = field(default=None, repr=False, compare=False)
     deciding: tuple[RunRecord, ...] = field(default=(), repr=False, compare=False)
+    last_failure: float | None = field(default=None, repr=False, compare=False)
 
     def judge(self, *, needs_time: bool = False, holds: bool = False) -> JobState:
         """Return the job's state. ``holds``: the job has ``onlyIfLastSucceeded``.

@@ -175,6 +175,11 @@ class MetricsCollector(RunObserver):
             if self._may_exist(name):
                 self._touch_job(name).join(counts)
 
+    def restore_failure(self, name: str, at: float) -> None:
+        """Note when the job failed on some node, unless a later failure is known."""
+        job = self._touch_job(name)
+        job.last_failure = max(at, job.last_failure or at)
+
     async def run(self) -> None:
         """Sample the event loop's lag until cancelled."""
         now = self._clock.now()

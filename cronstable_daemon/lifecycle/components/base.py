@@ -36,6 +36,7 @@ from cronstable_daemon.engine.state.forgotten import ForgottenPeriod
 from cronstable_daemon.engine.state.garbage_collection import GarbageCollector
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.job_versions import JobVersions
+from cronstable_daemon.engine.state.last_failures import LastFailureStore
 from cronstable_daemon.engine.state.line_records import LineRecords
 from cronstable_daemon.engine.state.locks import StoreLeases
 from cronstable_daemon.engine.state.node_copy import NodeCopy
@@ -236,6 +237,13 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
     )
     parts.counter_store = CounterStore(
         loaded=parts.loaded_config, state=parts.state_client, counts=parts.metrics_collector, clock=parts.clock
+    )
+    parts.last_failure_store = LastFailureStore(
+        state=parts.state_client,
+        counts=parts.metrics_collector,
+        versions=parts.job_versions,
+        loaded=parts.loaded_config,
+        clock=parts.clock,
     )
     parts.manifest_writer = ManifestWriter(
         loaded=parts.loaded_config,

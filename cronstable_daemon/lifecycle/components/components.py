@@ -98,6 +98,7 @@ from cronstable_daemon.engine.state.forgotten import ForgottenPeriod
 from cronstable_daemon.engine.state.garbage_collection import GarbageCollector
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.job_versions import JobVersions
+from cronstable_daemon.engine.state.last_failures import LastFailureStore
 from cronstable_daemon.engine.state.line_records import LineRecords
 from cronstable_daemon.engine.state.node_copy import NodeCopy
 from cronstable_daemon.engine.state.node_records import CounterStore, ManifestWriter
@@ -166,6 +167,7 @@ class Components:
     runner_factories: RunnerFactories
     slot_manager: SlotManager
     counter_store: CounterStore
+    last_failure_store: LastFailureStore
     manifest_writer: ManifestWriter
     garbage_collector: GarbageCollector
 

@@ -36,7 +36,7 @@ a mute                         | kept     kept    kept    kept   kept      kept 
 a suppressed alert             | kept     kept    kept    kept   kept      kept    kept
 a suppressed hook              | kept     kept    kept    kept   kept      kept    kept
 monitor.untilRepaired          | kept     lost    kept    kept   kept      kept    kept
-the metric of the last success | kept     kept    lost    kept   kept      lost    kept
+the metric of the last success | kept     kept    kept    kept   kept      kept    kept
 that a cron line was told      | kept     kept    -       kept   kept      told    kept
 a waiting retry                | kept     kept    kept    kept   kept      told    kept
 a waiting child                | kept     kept    kept    kept   kept      kept    kept

@@ -36,6 +36,18 @@ def get_job_runs(snapshot: HostSnapshot, job: Job, node: str | None = None) -> J
     return JobRuns(history, snapshot.last_runs.get(job.name), running, missed=missed)
 
 
+def get_measured_runs(snapshot: HostSnapshot, job: Job) -> JobRuns:
+    """Return the runs behind a job's gauges: those of all nodes, unless this node runs the job for itself."""
+    runs = get_job_runs(snapshot, job)
+    if not runs.nodes:
+        return runs
+    own = runs.nodes.get(snapshot.node_name, JobRuns())
+    if job.options.cluster_policy is ClusterPolicy.EVERY_NODE:
+        return own
+    # Without an election, each node runs the job. A node that has not done so yet may have replaced the others.
+    return runs if own.last is None else own
+
+
 def list_members(snapshot: HostSnapshot) -> Sequence[Member]:
     """Return the known nodes, including this one."""
     if snapshot.cluster_runs is None:

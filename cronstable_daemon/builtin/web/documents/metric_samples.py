@@ -11,6 +11,7 @@ from cronstable.api import (
     Job,
     JobHealth,
     JobMetrics,
+    JobRuns,
     Lateness,
     OpCount,
     Outcome,
@@ -74,6 +75,8 @@ class SampleInputs(Struct, frozen=True):
     muted: bool
     due: int | None
     last: RunRecord | None
+    last_success: float | None
+    last_failure: float | None
     is_failing: bool
     late: tuple[Lateness, ...]
     bounds: tuple[float, ...]
@@ -83,11 +86,11 @@ class SampleInputs(Struct, frozen=True):
 
 
 def collect_job_facts(
-    snapshot: HostSnapshot, slow: Container[str], health: Mapping[str, JobHealth]
+    snapshot: HostSnapshot, slow: Container[str], health: Mapping[str, JobHealth], runs: Mapping[str, JobRuns]
 ) -> Iterator[SampleInputs]:
     """Yield the metric inputs of every job. ``slow`` names the jobs that are slower than usual."""
     for name, job in snapshot.jobs.items():
-        last = snapshot.last_runs.get(name)
+        last = runs[name].last
         yield SampleInputs(
             job=job,
             counters=snapshot.tally.jobs.get(name),
@@ -96,6 +99,8 @@ def collect_job_facts(
             muted=name in snapshot.muted,
             due=snapshot.next_fires.get(name),
             last=None if last is None else last.run,
+            last_success=runs[name].last_success,
+            last_failure=runs[name].last_failure,
             is_failing=last is not None and last.failing,
             late=snapshot.late.get(name, ()),
             bounds=snapshot.tally.bounds,
@@ -121,10 +126,11 @@ def collect_job(facts: SampleInputs) -> Iterator[Sample]:
     yield f.PERMANENT, name, counters.permanent_failures
     yield f.START_FAILURES, name, counters.start_failures
     yield f.MISSED, name, counters.missed
-    if counters.last_success is not None:
-        yield f.LAST_SUCCESS, name, counters.last_success
-    if counters.last_failure is not None:
-        yield f.LAST_FAILURE, name, counters.last_failure
+    # The counters remember a time whose row is too old to have been read.
+    if (succeeded_at := facts.last_success or counters.last_success) is not None:
+        yield f.LAST_SUCCESS, name, succeeded_at
+    if (failed_at := facts.last_failure or counters.last_failure) is not None:
+        yield f.LAST_FAILURE, name, failed_at
     yield f.JOB_INFO, (job.name, job.schedule.text, job.options.cluster_policy.value), 1
     for tag in job.options.tags:
         yield f.JOB_TAG, (job.name, tag), 1

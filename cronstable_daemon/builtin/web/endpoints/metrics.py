@@ -21,7 +21,7 @@ lazy from prometheus_client.openmetrics import exposition as open_metrics
 
 from cronstable.api import Histogram, HostSnapshot, make_judge
 from cronstable_daemon.builtin.web.documents import metric_samples
-from cronstable_daemon.builtin.web.documents.cluster_runs import find_slow_jobs
+from cronstable_daemon.builtin.web.documents.cluster_runs import find_slow_jobs, get_measured_runs
 from cronstable_daemon.builtin.web.documents.metric_families import CLUSTER, Family
 from cronstable_daemon.builtin.web.documents.metric_samples import Sample, SampleInputs
 from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
@@ -86,9 +86,10 @@ class MetricsEndpoint:
         judge = make_judge(snapshot)
         listed = add_removed(snapshot)
         health = {name: judge.judge(job) for name, job in listed.jobs.items()}
+        runs = {name: get_measured_runs(snapshot, job) for name, job in listed.jobs.items()}
         # A starting daemon may still restore its counters, and that step would look like new runs.
         has_counters = snapshot.ready or snapshot.state is None
-        jobs = metric_samples.collect_job_facts(listed, slow, health) if has_counters else ()
+        jobs = metric_samples.collect_job_facts(listed, slow, health, runs) if has_counters else ()
         render = partial(
             self._renderers[media].render, snapshot, jobs, self._streams.count, self._certificates.expiry_times
         )

@@ -126,6 +126,7 @@ def combine(
     found = [row for node in sorted(parts) for row in parts[node].rows]
     rows = merge_rows(len(found), found, own_node="" if per_node else None)
     success = next((row for row in reversed(rows) if row.outcome is Outcome.SUCCESS), None)
+    failure = next((row for row in reversed(rows) if row.outcome is Outcome.FAILURE), None)
     last = update_last_run(None, rows)
     failures = _select_streak((at for part in parts.values() for at in part.failures), rows, _find_recovery(rows, last))
     active = _list_active(running, rows)
@@ -140,6 +141,7 @@ def combine(
         streak=len(failures),
         failing_since=failures[0] if failures else None,
         last_success=None if success is None else success.finished_at,
+        last_failure=None if failure is None else failure.finished_at,
         usual_duration=_compute_usual_duration(rows),
     )
 

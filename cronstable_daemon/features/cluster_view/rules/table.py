@@ -199,10 +199,12 @@ class RunTable:
         self._cache = {job: cached for job, cached in self._cache.items() if job in jobs}
 
     def _is_shown(self, job: str, node: str, now: float) -> bool:
-        """Return True if the node's rows still affect the history or the state that is shown for the job."""
+        """Return True if the node's rows still affect the job's history, its state or its last failure."""
         part, runs = self._parts.get(job, {}).get(node), self.get(job)
         if part is None or runs.last_success is None:
             return part is not None
+        if any(row.finished_at == runs.last_failure for row in part.rows):
+            return True
         return part.rows[-1].order >= min(now - RETIRED_AFTER, runs.history[0].order, runs.last_success)
 
 

@@ -17,6 +17,7 @@ from cronstable.api import (
     Histogram,
     JobHealth,
     JobMetrics,
+    JobRuns,
     Lateness,
     LeaseView,
     LiveRun,
@@ -327,7 +328,7 @@ def test_counters_exist_before_their_first_event(host: Any, make_job: Any) -> No
     host.add(make_job("a", raw={"monitorResources": True}))
     host.set(state=StateStatus("filesystem", None, None))
     snapshot = host.snapshot()
-    (job,) = metric_samples.collect_job_facts(snapshot, (), {"a": JobHealth("ok")})
+    (job,) = metric_samples.collect_job_facts(snapshot, (), {"a": JobHealth("ok")}, {"a": JobRuns()})
     samples = [
         *metric_samples.collect_job(job),
         *metric_samples.collect_work(snapshot),
