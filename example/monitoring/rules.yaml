@@ -20,7 +20,14 @@ groups:
           summary: "{{ $labels.job_name }} failed permanently"
           description: A run failed and will not be retried. `cronstable logs` or GET /jobs/NAME/runs has its output.
       - alert: CronstableJobCannotStart
-        expr: sum by (cluster, namespace, service, job, job_name) (increase(cronstable_job_start_failures_total[15m])) > 0
+        # A new node can fail before the first scrape of its counter. A run that has not started has no duration.
+        expr: |
+          sum by (cluster, namespace, service, job, job_name) (increase(cronstable_job_start_failures_total[15m])) > 0
+          or max by (cluster, namespace, service, job, job_name) (
+            cronstable_job_last_run_exit_code == 127
+            and time() - cronstable_job_last_run_timestamp_seconds < 900
+            unless cronstable_job_last_run_duration_seconds
+          )
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job_name }} could not be started"
@@ -189,13 +196,22 @@ groups:
           summary: "{{ $labels.instance }} sees a conflict ({{ $labels.kind }})"
           description: Nodes share a name, or disagree on the cluster size or policy. None of them leads.
       - alert: CronstableLeadershipFlaps
-        expr: sum by (cluster, namespace, service, job) (increase(cronstable_cluster_leader_transitions_total[15m])) > 6
+        # Each deployment moves the lead, so the nodes that have been replaced do not count.
+        expr: |
+          sum by (cluster, namespace, service, job) (
+            increase(cronstable_cluster_leader_transitions_total[15m]) and cronstable_cluster_leader_transitions_total
+          ) > 6
         labels: {severity: ticket}
         annotations:
           summary: leadership moves often
           description: The store or the network is slow, or a node is overloaded.
       - alert: CronstableStateLosesWrites
-        expr: sum by (cluster, namespace, service, job, instance, kind) (increase(cronstable_state_dropped_writes_total[15m])) > 0
+        # All that a new node has counted is recent, also what came before its first scrape.
+        expr: |
+          sum by (cluster, namespace, service, job, instance, kind) (
+            increase(cronstable_state_dropped_writes_total[15m]) > 0
+            or cronstable_state_dropped_writes_total and ignoring (kind) time() - cronstable_start_time_seconds < 900
+          ) > 0
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} lost records of kind {{ $labels.kind }}"
@@ -215,13 +231,20 @@ groups:
           summary: "{{ $labels.instance }} is overloaded"
           description: The daemon stalls for more than a second at a time.
       - alert: CronstableNotTold
-        expr: sum by (cluster, namespace, service, job, notifier) (increase(cronstable_notifier_messages_total{result!="sent"}[1h])) > 0
+        # All that a new node has counted is recent, also what came before its first scrape.
+        expr: |
+          sum by (cluster, namespace, service, job, notifier) (
+            increase(cronstable_notifier_messages_total{result!="sent"}[1h]) > 0
+            or cronstable_notifier_messages_total{result!="sent"}
+              and ignoring (notifier, result) time() - cronstable_start_time_seconds < 3600
+          ) > 0
         labels: {severity: ticket}
         annotations:
           summary: "messages by {{ $labels.notifier }} did not arrive"
           description: See the log for the cause.
       - alert: CronstableCertificateEnds
-        expr: cronstable_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: |
+          min by (cluster, namespace, service, job, use, file) (cronstable_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.file }} expires within two weeks"

@@ -73,3 +73,56 @@ tests:
           - {labels: '{alertname="CronstableJobStuck",job_name="backup"}', value: 1}
           - {labels: '{alertname="CronstableStateStoreDown"}', value: 1}
           - {labels: '{alertname="CronstableLogStoreFails"}', value: 1}
+
+  - name: two deployments in a row raise nothing
+    interval: 1m
+    input_series:
+      - {series: 'cronstable_cluster_leader_transitions_total{instance="a1"}', values: 0 1 1 2 stale}
+      - {series: 'cronstable_cluster_leader_transitions_total{instance="b1"}', values: 0 0 0 1 2 stale}
+      - {series: 'cronstable_cluster_leader_transitions_total{instance="c1"}', values: 0 0 0 0 1 2 stale}
+      - {series: 'cronstable_cluster_leader_transitions_total{instance="a2"}', values: _x3 0 0 1 1 2 stale}
+      - {series: 'cronstable_cluster_leader_transitions_total{instance="b2"}', values: _x4 0 0 0 1 2 stale}
+      - {series: 'cronstable_cluster_leader_transitions_total{instance="a3"}', values: _x7 0 1+0x20}
+      - {series: 'cronstable_cluster_is_leader{instance="a3"}', values: 1+0x30}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 10m, exp_samples: []}
+
+  - name: a lead that flaps between lasting nodes raises an alert
+    interval: 1m
+    input_series:
+      - {series: 'cronstable_cluster_leader_transitions_total{instance="a"}', values: 0+1x5}
+      - {series: 'cronstable_cluster_leader_transitions_total{instance="b"}', values: 0+1x5}
+      - {series: 'cronstable_cluster_is_leader{instance="a"}', values: 1+0x5}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS)
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="CronstableLeadershipFlaps"}', value: 1}]
+
+  - name: what new nodes have met before their first scrape raises one alert, for a time
+    interval: 1m
+    input_series:
+      - {series: 'cronstable_start_time_seconds{instance="a"}', values: _x20 1170+0x70}
+      - {series: 'cronstable_notifier_messages_total{instance="a",notifier="mail",result="failed"}', values: _x20 1+0x70}
+      - {series: 'cronstable_job_last_run_exit_code{instance="a",job_name="pay"}', values: _x20 127+0x70}
+      - {series: 'cronstable_job_last_run_timestamp_seconds{instance="a",job_name="pay"}', values: _x20 1180+0x70}
+      - {series: 'cronstable_certificate_expiry_timestamp_seconds{instance="a",use="web",file="web.pem"}', values: _x20 86400+0x70}
+      - {series: 'cronstable_start_time_seconds{instance="b"}', values: _x20 1170+0x70}
+      - {series: 'cronstable_notifier_messages_total{instance="b",notifier="mail",result="failed"}', values: _x20 1+0x70}
+      - {series: 'cronstable_job_last_run_exit_code{instance="b",job_name="pay"}', values: _x20 127+0x70}
+      - {series: 'cronstable_job_last_run_timestamp_seconds{instance="b",job_name="pay"}', values: _x20 1180+0x70}
+      - {series: 'cronstable_certificate_expiry_timestamp_seconds{instance="b",use="web",file="web.pem"}', values: _x20 86400+0x70}
+      - {series: 'cronstable_state_dropped_writes_total{instance="a",kind="retry"}', values: _x20 1+0x70}
+      - {series: 'cronstable_job_last_run_exit_code{instance="a",job_name="started"}', values: _x20 127+0x70}
+      - {series: 'cronstable_job_last_run_timestamp_seconds{instance="a",job_name="started"}', values: _x20 1180+0x70}
+      - {series: 'cronstable_job_last_run_duration_seconds{instance="a",job_name="started"}', values: _x20 5+0x70}
+    promql_expr_test:
+      - expr: count by (alertname, job_name) (ALERTS)
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="CronstableJobCannotStart",job_name="pay"}', value: 1}
+          - {labels: '{alertname="CronstableNotTold"}', value: 1}
+          - {labels: '{alertname="CronstableStateLosesWrites"}', value: 1}
+          - {labels: '{alertname="CronstableCertificateEnds"}', value: 1}
+      - expr: count by (alertname) (ALERTS)
+        eval_time: 85m
+        exp_samples: [{labels: '{alertname="CronstableCertificateEnds"}', value: 1}]
