@@ -85,7 +85,7 @@ def test_the_table_shows_the_newest_run_of_each_cluster(repo: Path, tmp_path: Pa
         for at, node, *values in runs
         for name, n in zip(names, values, strict=True)
     ]
-    queries = [text.replace("$job", ".*") for text in load_queries(repo) if "last_run" in text][:2]
+    queries = [text.replace("$job", ".*") for text in load_queries(repo) if "last_run" in text and "$job" in text][:2]
     checks = [
         {"expr": text, "exp_samples": [{"labels": f'{{job_name="j",cluster="{at}"}}', "value": n} for at, n in wanted]}
         for text, wanted in zip(queries, ([("live", 0), ("test", 1)], [("live", 1), ("test", 4)]), strict=True)
