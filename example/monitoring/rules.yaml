@@ -20,13 +20,13 @@ groups:
           summary: "{{ $labels.job_name }} failed permanently"
           description: A run failed and will not be retried. `cronstable logs` or GET /jobs/NAME/runs has its output.
       - alert: CronstableJobCannotStart
-        # A new node can fail before the first scrape of its counter. A run that has not started has no duration.
+        # A new node can fail before the first scrape of its counter. The last run then says when that was.
         expr: |
           sum by (cluster, namespace, service, job, job_name) (increase(cronstable_job_start_failures_total[15m])) > 0
           or max by (cluster, namespace, service, job, job_name) (
-            cronstable_job_last_run_exit_code == 127
+            cronstable_job_start_failures_total > 0
+            and cronstable_job_last_run_exit_code == 127
             and time() - cronstable_job_last_run_timestamp_seconds < 900
-            unless cronstable_job_last_run_duration_seconds
           )
         labels: {severity: page}
         annotations:

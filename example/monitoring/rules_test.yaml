@@ -114,7 +114,8 @@ tests:
       - {series: 'cronstable_state_dropped_writes_total{instance="a",kind="retry"}', values: _x20 1+0x70}
       - {series: 'cronstable_job_last_run_exit_code{instance="a",job_name="started"}', values: _x20 127+0x70}
       - {series: 'cronstable_job_last_run_timestamp_seconds{instance="a",job_name="started"}', values: _x20 1180+0x70}
-      - {series: 'cronstable_job_last_run_duration_seconds{instance="a",job_name="started"}', values: _x20 5+0x70}
+      - {series: 'cronstable_job_start_failures_total{instance="a",job_name="started"}', values: _x20 0+0x70}
+      - {series: 'cronstable_job_start_failures_total{instance="a",job_name="pay"}', values: _x20 1+0x70}
     promql_expr_test:
       - expr: count by (alertname, job_name) (ALERTS)
         eval_time: 25m
