@@ -102,10 +102,10 @@ class TolerantLoader:
             return _refuse(first, plan, "the errors leave no job")
         if not self._has_all_sections(result.config, plan):
             return _refuse(first, plan, "a file that cannot be opened may hold a section")
+        reporters = result.reporters
         if has_start_errors:
             # The only alert may be among the jobs that are left out. A pipe cannot be read for it again.
-            salvaged = self._load(make_reader=SalvagingReader, keep_going=True)
-            result = replace(result, reporters=salvaged.reporters or result.reporters)
+            reporters = self._load(make_reader=SalvagingReader, keep_going=True).reporters or reporters
         advisories = [replace(finding, severity=Severity.ADVISORY) for finding in plan.faults]
         return replace(
             result,
@@ -113,6 +113,7 @@ class TolerantLoader:
             findings=(*advisories, *result.findings),
             watched=tuple(dict.fromkeys((*first.watched, *result.watched))),
             stamps={**result.stamps, **first.stamps},
+            reporters=reporters,
             on_applied=partial(self._remember, plan),
         )
 

@@ -62,9 +62,14 @@ def test_further_tries_send_nothing_until_the_errors_change_or_a_start_succeeds(
     monkeypatch.setenv("STATE_DIRECTORY", str(tmp_path))
     with Daemon(tmp_path, may_fork=True) as daemon:
         daemon.config = tmp_path / "c.yaml"
-        daemon.start(JOBS + "  - [\n", "--keep-going").stop()
-    assert "the jobs of this file are left out" in daemon.read_log()
+        daemon.start(JOBS, "--keep-going").stop()
     assert refuse(text + "web: 1\n") == ["once"]
+
+
+def test_errors_that_leave_no_job_refuse_the_start_before_it_has_a_deployment(refuse, tmp_path):
+    text = "defaults: {alert: {<first>}}\n" + JOBS.replace("schedule", "shedule")
+    assert [refuse(text, "--keep-going") for _ in range(2)] == [["first"], []]
+    assert not (tmp_path / "state").exists()
 
 
 def test_a_daemon_without_a_writable_state_directory_sends_once_too(refuse):

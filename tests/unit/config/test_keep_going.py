@@ -190,6 +190,27 @@ def test_a_job_without_its_parent_or_its_variable_is_left_out_alone(write, job, 
     assert "b.yaml:2:" in result.config.explain_faults()
 
 
+@pytest.mark.parametrize(
+    ("files", "starts"),
+    [
+        ({"good_yaml": TYPO}, False),
+        ({"good_yaml": STATE, "a_yaml": TYPO}, False),
+        ({"good_yaml": "jobs: []\n", "a_crontab": "61 * * * * x\n"}, False),
+        ({"good_yaml": JOBS.replace("@daily", "${NOPE}")}, False),
+        ({"good_yaml": "jobs: []\n"}, True),
+        ({"good_yaml": JOBS + "    user: no-such-user\n"}, True),
+    ],
+    ids=str,
+)
+def test_errors_that_leave_no_job_refuse_the_start(write, files, starts):
+    assert (write(**files).config is not None) == starts
+
+
+def test_a_reload_removes_the_last_job_although_another_file_has_errors(write):
+    write(a_yaml=TYPO).on_applied()
+    assert list_names(write(good_yaml="jobs: []\n")) == []
+
+
 def test_a_reload_keeps_the_applied_version_of_a_file_and_applies_the_others(write):
     write(a_yaml=JOBS).on_applied()
     write(a_yaml="")  # The daemon has seen this during a copy, and has not applied it.
