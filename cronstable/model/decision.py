@@ -183,6 +183,10 @@ IN_CHANGE: Final = "no node could start it during a rolling edit or restart"
 """The detail of a miss that an orderly change of a gossip cluster has caused."""
 NOT_LOADED: Final = "the job was not loaded, because its file had errors"
 """The detail of a downtime of one job, under ``--keep-going``."""
+IN_ROLLOUT: Final = "in-rollout"
+"""The cause of a miss of a new job that had not reached the leader. Its detail is one of the next two."""
+LEADER_LACKED: Final = "the leader did not have the job yet"
+MAY_BE_RENAMED: Final = f"{LEADER_LACKED}, but a job that was removed or moved since may have done its work"
 IN_CRON: Final = "in-cron"
 """The cause of a ``not-admitted`` time that cron has run. Nodes of 2.10 would ask to repair a skip for a new reason."""
 _SAID_BY_DETAIL: Final = frozenset(
@@ -204,7 +208,7 @@ def because(reason: str, detail: str | None = None) -> str:
 
     ``detail`` is the explanation of an admission rule or a pause. It replaces a clause that says less.
     """
-    if detail and (reason in _SAID_BY_DETAIL or detail in (IN_CHANGE, NOT_LOADED)):
+    if detail and (reason in _SAID_BY_DETAIL or detail in (IN_CHANGE, NOT_LOADED, LEADER_LACKED, MAY_BE_RENAMED)):
         return detail
     clause = REASON_TEXTS.get(reason, "for a reason that this version of cronstable does not know")
     return f"{clause}: {detail}" if detail else clause

@@ -220,7 +220,7 @@ class RunRecord:
     ``former_name``: the name under which the row was recorded, if its job has been renamed since.
     ``error_line``: a failed run's first line with a text of ``failsWhen.outputContains``, with secrets masked.
     Without such a line, it is the error line if that is in ``shown_stdout``.
-    ``skip_cause``: the code that an admission rule has given to ``Admission.skip``, if any.
+    ``skip_cause``: the code for ``skip_detail``, such as one that an admission rule has given to ``Admission.skip``.
     ``shown_stdout``: the saved stdout of a job that does not capture it. It is only for ``logs``, so do not send it.
     """
 

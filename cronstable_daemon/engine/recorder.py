@@ -119,7 +119,14 @@ class RunRecorder:
         return Decision(skip.verdict, skip.reason, MappingProxyType({**skip.evidence, "detail": detail}))
 
     def record_gap(
-        self, job: Job, first: EpochSeconds, last: EpochSeconds, count: int, reason: Reason, detail: str | None = None
+        self,
+        job: Job,
+        first: EpochSeconds,
+        last: EpochSeconds,
+        count: int,
+        reason: Reason,
+        detail: str | None = None,
+        cause: str | None = None,
     ) -> RunRecord:
         """Record the skip of ``count`` consecutive occurrences as one decision and one row. Return the row."""
         now = self._clock.now().wall
@@ -130,6 +137,7 @@ class RunRecorder:
             self._observers.notify(RunObserver.on_decided, record)
         key = RunKey("", job.name, first)
         row = make_gap_row(key, at=now, reason=reason.value, last=last, count=count, detail=detail)
+        row = replace(row, skip_cause=cause)
         self.add_row(row)
         return row
 

@@ -74,8 +74,8 @@ class RunResultJson(FailTextJson, MissedJson, ConfirmedJson, ManualStartJson):
     skip_cause: NotRequired[
         Annotated[
             str,
-            one_of("parent-not-ok", "parent-succeeded", "nothing-to-do", "in-cron"),
-            Meta(description="The rule's code for `skip_detail`."),
+            one_of("parent-not-ok", "parent-succeeded", "nothing-to-do", "in-cron", "in-rollout"),
+            Meta(description="The code for `skip_detail`."),
         ]
     ]
     handle: NotRequired[str]

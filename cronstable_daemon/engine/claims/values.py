@@ -6,7 +6,7 @@ from cronstable_daemon.engine.claims.rules.metadata import Loss
 from cronstable_daemon.engine.claims.rules.pending import should_start_unclaimed
 from cronstable_daemon.engine.claims.rules.results import OccurrenceResult, ResultTracker
 from cronstable_daemon.engine.claims.rules.sweep import SHORTEST_WINDOW, CatchUpMode, is_exclusive
-from cronstable_daemon.engine.claims.rules.types import Skip, Start
+from cronstable_daemon.engine.claims.rules.types import LackedJobs, Skip, Start
 from cronstable_daemon.engine.claims.rules.waits import Wait
 from cronstable_daemon.engine.claims.rules.withdrawn import Leftover
 
@@ -16,6 +16,7 @@ __all__ = [
     "CatchUpMode",
     "Gap",
     "GapKind",
+    "LackedJobs",
     "Leftover",
     "Loss",
     "OccurrenceResult",

@@ -71,11 +71,12 @@ class MissedRuns(RunObserver):
         window: Window | None = None,
         *,
         detail: str | None = None,
+        cause: str | None = None,
     ) -> bool:
         """Decide occurrences that are known not to have started. Return False, and do nothing, if the backlog is full.
 
         Paused times are skipped. ``onMissed``, or else the catch-up ``window``, picks the times that run late. The
-        others are recorded as missed, with ``reason`` and ``detail``.
+        others are recorded as missed, with ``reason``, ``detail`` and its code ``cause``.
         """
         # A rename is only inferred from the command, so a person decides about the work of the former name.
         before_rename = self._snapshots.select_before_rename(job, gaps)
@@ -94,11 +95,13 @@ class MissedRuns(RunObserver):
             self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(plan.run), rule)
         if policy.mode is OnMissed.RUN_ALL and plan.missed and len(plan.run) >= MAX_CATCH_UP_RUNS:
             self._warn("job %s: more than %d runs were missed; the newest are run", job.name, MAX_CATCH_UP_RUNS)
-        self.skip(job, before_rename, reason, detail)
-        self._record(job, plan, reason, detail)
+        self.skip(job, before_rename, reason, detail, cause)
+        self._record(job, plan, reason, detail, cause)
         return True
 
-    def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, detail: str | None = None) -> None:
+    def skip(
+        self, job: Job, gaps: Sequence[TimeRange], reason: Reason, detail: str | None = None, cause: str | None = None
+    ) -> None:
         """Record occurrences as skipped, whatever ``onMissed`` says.
 
         With the detail ``ROLLED_BACK``, none counts as paused, because the store may have forgotten a resume.
@@ -106,19 +109,19 @@ class MissedRuns(RunObserver):
         if gaps:
             pauses = () if detail == ROLLED_BACK else self._catch_up.list_pauses(job)
             plan = plan_gap(job.schedule, gaps, pauses, MissedPolicy(), now=0.0, window=None)
-            self._record(job, plan, reason, detail)
+            self._record(job, plan, reason, detail, cause)
 
     def skip_forgotten(self, job: Job, gaps: Sequence[TimeRange], past: KnownOccurrences) -> None:
         """Record that the times without a row may have run. After a restore, a missing row proves nothing."""
         times = [part for gap in gaps for part in past.find_open(gap, is_proven=True)]
         self.skip(job, times, Reason.FATE_UNKNOWN, ROLLED_BACK)
 
-    def _record(self, job: Job, plan: GapPlan, reason: Reason, detail: str | None) -> None:
+    def _record(self, job: Job, plan: GapPlan, reason: Reason, detail: str | None, cause: str | None) -> None:
         rows = [*((each, Reason.PAUSED) for each in plan.paused), *((each, reason) for each in plan.missed)]
         rows += [(each, Reason.COALESCED) for each in plan.coalesced]
         for stretch, why in sorted(rows, key=lambda row: row[0].first):
-            text = detail if why is reason else None
-            row = self._recorder.record_gap(job, stretch.first, stretch.last, stretch.count, why, text)
+            text, code = (detail, cause) if why is reason else (None, None)
+            row = self._recorder.record_gap(job, stretch.first, stretch.last, stretch.count, why, text, code)
             if row.missed:
                 self._report(job, row)
             else:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.cluster_runs import is_still_stuck
-from cronstable.model.decision import ROLLED_BACK, Reason
+from cronstable.model.decision import IN_ROLLOUT, ROLLED_BACK, Reason
 from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import Job, is_every_node
 from cronstable.model.job_state import (
@@ -39,6 +39,7 @@ from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.journal.active import ActiveRuns
 from cronstable_daemon.engine.journal.observer import RunObserver
 from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.occurrences.frequency import is_more_than_hourly
 from cronstable_daemon.engine.reporting.alert_output import READ_TIMEOUT
 from cronstable_daemon.engine.reporting.alert_reports import PARENT_TIMEOUT
 from cronstable_daemon.engine.reporting.groups import AlertGrouper
@@ -375,8 +376,17 @@ class AlertSender(RunObserver):
         return next((row for row in later if covers(row, incident.failed_time)), None)
 
     def on_missed(self, job: Job, record: RunRecord) -> None:
-        if not self._is_told_as_rollback(record):
+        if not self._is_silent_miss(job, record):
             self.count_missed(job, record, self._recent.count_new(record))
+
+    def _is_silent_miss(self, job: Job, record: RunRecord) -> bool:
+        return self._is_told_as_rollback(record) or self._is_cost_of_rollout(job, record)
+
+    def _is_cost_of_rollout(self, job: Job, record: RunRecord) -> bool:
+        """Return True for the first times of a new frequent job, which each rolling update misses."""
+        if record.skip_cause != IN_ROLLOUT or self._advisers.undone.is_counted(job.name):
+            return False
+        return is_more_than_hourly(job.schedule, int(record.finished_at))
 
     def _is_told_as_rollback(self, record: RunRecord) -> bool:
         """Return True for a time that a rollback has removed, if one message tells of all such times."""
@@ -385,7 +395,7 @@ class AlertSender(RunObserver):
     def is_alerting_miss(self, job: Job, record: RunRecord) -> bool:
         """Return True if the job's alert counts this row of missed runs."""
         policy = self._find_policy(job)
-        return policy is not None and policy.on_missed and not self._is_told_as_rollback(record)
+        return policy is not None and policy.on_missed and not self._is_silent_miss(job, record)
 
     def count_missed(self, job: Job, record: RunRecord, new: int) -> None:
         """Count ``new`` occurrences of a row as failures, unless ``alert.onMissed`` is false."""

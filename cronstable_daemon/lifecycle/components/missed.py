@@ -16,6 +16,7 @@ from cronstable_daemon.engine.missed.downtime.visitor import JobVisitor, Unverif
 from cronstable_daemon.engine.missed.history_reader import HistoryReader
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.last_leader import LastLeader
+from cronstable_daemon.engine.missed.log_gaps.added_jobs import AddedJobFinder
 from cronstable_daemon.engine.missed.log_gaps.closer import LogGapCloser
 from cronstable_daemon.engine.missed.log_gaps.decider import LogGapDecider
 from cronstable_daemon.engine.missed.log_gaps.detector import LogGapDetector
@@ -322,6 +323,9 @@ def _make_log_gap_visitor(parts: Components, term_checkpoints: TermCheckpoints) 
         missed=parts.missed_runs,
         clock=parts.clock,
     )
+    added_jobs = AddedJobFinder(
+        host=parts.daemon_host, state=parts.state_client, versions=parts.job_versions, snapshots=parts.job_set_snapshots
+    )
     return LogGapVisitor(
         state=parts.state_client,
         claims=parts.claim_log_client,
@@ -330,6 +334,7 @@ def _make_log_gap_visitor(parts: Components, term_checkpoints: TermCheckpoints) 
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
         term_checkpoints=term_checkpoints,
+        added_jobs=added_jobs,
         decider=decider,
         beginning=parts.history_beginning,
         history_reader=parts.history_reader,

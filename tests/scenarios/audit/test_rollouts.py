@@ -94,10 +94,13 @@ async def test_the_second_lost_night_of_a_new_job_is_still_owed_after_the_repair
         await fleet.wait_until(0)
         await follower.reload(OTHER, {**BILL, "schedule": "1,2 8 * * *"})
         await fleet.wait_until(NIGHT + 70)
-        await deploy(fleet, fleet.jobs)
+        await follower.stop()  # So the leader cannot learn of the two nights, and they get no row.
+        await anyio.sleep(10)
+        await (leader := fleet.nodes[0]).reload()
+        follower = await fleet.start(follower.name, wait=10)
         await type_in(follower, (await type_in(follower, "audit")).commands[-1])
         await anyio.sleep(15)
-        assert [await list_owed(node) for node in fleet.nodes] == [[("bill", NIGHT)]] * 2
+        assert [await list_owed(node) for node in (leader, follower)] == [[("bill", NIGHT)]] * 2
 
 
 @virtual

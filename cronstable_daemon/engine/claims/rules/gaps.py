@@ -1,6 +1,6 @@
 """Finds the periods whose occurrences no leader has decided, and keeps those to catch up in the backlog.
 
-See the rules ``through`` and ``backlog`` in claims/README.md.
+See the rules ``through``, ``added-jobs`` and ``backlog`` in claims/README.md.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,10 +20,12 @@ from cronstable_daemon.engine.claims.rules.metadata import (
     list_backlog,
     list_waits,
     measure,
+    read_forgotten,
     read_unknown,
 )
-from cronstable_daemon.engine.claims.rules.types import ClaimState, Ledger, Skip
-from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
+from cronstable_daemon.engine.claims.rules.types import ClaimState, LackedJobs, Ledger, Skip
+from cronstable_daemon.engine.occurrences.ranges import TimeRange, clip, has_occurrence, subtract
+from cronstable_daemon.engine.state.rules.rollouts import ROLLOUT_TIME
 
 BACKLOG_BYTES: Final = 24 * 1024
 """The capacity for the backlog in the log."""
@@ -41,6 +43,8 @@ class GapKind(Enum):
     """The log is new, damaged or rolled back, and cannot tell whether they ran."""
     UNLISTED = auto()
     """They were never claimed, but the log does not know whether their job was in force."""
+    LACKED = auto()
+    """A leader has passed them without their job, which another node may have had."""
 
 
 class Gap(Struct, frozen=True):
@@ -52,6 +56,16 @@ class Gap(Struct, frozen=True):
     kind: GapKind
     after: EpochSeconds
     until: EpochSeconds
+    lacked: LackedJobs | None = None  # only for that kind
+
+    def is_about(self, job: str) -> bool:
+        """Return False if the gap is only about other jobs."""
+        return self.lacked is None or job in self.lacked.loads
+
+
+def _find_rollout(lacked: LackedJobs, job: str) -> TimeRange:
+    """Return the times at which this node had one of the lacked jobs, or a node that got the edit earlier may have."""
+    return TimeRange(min(lacked.loads[job], lacked.until - ROLLOUT_TIME), lacked.until)
 
 
 class GapTracker:
@@ -120,6 +134,13 @@ class GapTracker:
         if known.latest > state.ledger.decided:
             self.open.append(Gap(GapKind.UNLISTED, state.ledger.decided, known.latest))
 
+    def open_lacked(self, lacked: LackedJobs, jobs: Mapping[str, Job]) -> None:
+        """Open a gap for the jobs that the leader has lacked, unless none of them can have been due."""
+        rollouts = {name: _find_rollout(lacked, name) for name in lacked.loads}
+        if any(has_occurrence(jobs[name].schedule, times) for name, times in rollouts.items()):
+            after = min(times.after for times in rollouts.values())
+            self.open.append(Gap(GapKind.LACKED, after, lacked.until, lacked))
+
     def _forget_future(self, boundary: EpochSeconds) -> None:
         """Cut the gaps that a fast clock has opened, after its correction."""
         cut = (replace(gap, until=min(gap.until, boundary)) for gap in self.open)
@@ -134,7 +155,8 @@ class GapTracker:
             through = min(through, max(int(store_time), self.settled_until))
         # `through` may reach the end of an unknown gap, because the metadata keeps that gap. It goes no further, so
         # that the log keeps listing the catch-ups in it.
-        limits = [gap.until if gap.kind is GapKind.UNKNOWN else gap.after for gap in self.open]
+        gaps = (gap for gap in self.open if gap.kind is not GapKind.LACKED)  # `through` may have passed that kind.
+        limits = [gap.until if gap.kind is GapKind.UNKNOWN else gap.after for gap in gaps]
         if self._waiting is not None:
             limits.append(self._waiting - 1)
         return min([through, *limits])
@@ -144,12 +166,14 @@ class GapTracker:
     def list_ranges(self, gap: Gap, job: str, state: ClaimState, ran: Iterable[TimeRange]) -> list[TimeRange]:
         """Return the parts of ``gap`` in which ``job`` was in force and has no decision. ``ran`` is left out too."""
         known, ledger = state.known, state.ledger
-        if known is None:
+        if known is None or not gap.is_about(job):
             return []
         after = gap.after
         until = gap.until
         since = known.since.get_since(job)
-        if gap.kind is GapKind.UNLISTED:
+        if gap.lacked is not None:
+            after = max(_find_rollout(gap.lacked, job).after, gap.lacked.stale_until, read_forgotten(ledger))
+        elif gap.kind is GapKind.UNLISTED:
             if job not in known.unsure:
                 after = max(after, known.added.get(job, until))
             until = min(until, since)
@@ -161,8 +185,13 @@ class GapTracker:
         """Return True if an open gap has an undecided occurrence of the job, or its backlog is not logged yet."""
         if job.name in self._backlog and not self._backlog[job.name].issubset(list_backlog(state.ledger, job.name)):
             return True
-        ranges = (each for gap in self.open for each in self.list_ranges(gap, job.name, state, ()))
-        return any(has_occurrence(job.schedule, each) for each in ranges)
+        for gap in self.open:
+            ranges = self.list_ranges(gap, job.name, state, ())
+            if ranges and gap.lacked is not None:
+                ranges = clip(ranges, gap.lacked.loads[job.name])  # No earlier time can reach the backlog.
+            if any(has_occurrence(job.schedule, each) for each in ranges):
+                return True
+        return False
 
     def list_undecided(
         self, gap: Gap, job: str, part: TimeRange, ledger: Ledger, ran: Iterable[TimeRange]
@@ -191,6 +220,8 @@ class GapTracker:
         self.open.remove(gap)
         if gap.kind is GapKind.UNKNOWN:
             self._metadata[UNKNOWN] = None
+            return
+        if gap.kind is GapKind.LACKED:
             return
         self.settled_until = max(self.settled_until, gap.until)
         found_at = self._found_at.pop(gap.after, ledger.last)
@@ -245,7 +276,8 @@ class GapTracker:
 
     def is_undecided(self, job: str, at: EpochSeconds, ledger: Ledger) -> bool:
         """Return True if an occurrence has no decision and lies in an open gap."""
-        return any(gap.after < at <= gap.until for gap in self.open) and ledger.get_decision(job, at) is None
+        is_in_gap = any(gap.after < at <= gap.until and gap.is_about(job) for gap in self.open)
+        return is_in_gap and ledger.get_decision(job, at) is None
 
     def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
         """Return the metadata items and the skips that are not logged yet."""

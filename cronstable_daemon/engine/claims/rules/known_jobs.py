@@ -8,11 +8,20 @@ from typing import Final
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
-from cronstable.model.clock import Instant
+from cronstable.model.clock import EpochSeconds, Instant
 from cronstable.model.job import Json
 from cronstable_daemon.engine.claims.rules.clocks import MAX_CLOCK_LEAD
 from cronstable_daemon.engine.claims.rules.metadata import JOB_SNAPSHOT, read_metadata
-from cronstable_daemon.engine.claims.rules.types import ClaimState, JobSet, JobsLoaded, KnownJobs, KnownSince, Ledger
+from cronstable_daemon.engine.claims.rules.types import (
+    ClaimState,
+    JobSet,
+    JobsLoaded,
+    KnownJobs,
+    KnownSince,
+    LackedJobs,
+    Ledger,
+    Removal,
+)
 
 REMEMBERED_SETS: Final = 8
 JOB_SNAPSHOT_LIMIT: Final = 2000
@@ -22,10 +31,19 @@ OPENING_TOLERANCE: Final = 10
 """Seconds by which a follower may date the beginning of a term after its open record."""
 
 
+class _LoggedLack(Struct, frozen=True, array_like=True):
+    """What a successor needs of ``LackedJobs``. The jobs are the snapshot's ``new`` ones."""
+
+    until: EpochSeconds
+    stale_until: EpochSeconds
+    has_removed: bool
+
+
 class _LoggedSnapshot(Struct, array_like=True):
     """The logged job-set snapshot: a hash for each job of the set ``digest``. ``new`` holds the recently changed jobs.
 
     ``has_unsure`` and ``added_after`` pass an unlisted gap on to the next leader. They sum up ``KnownJobs``.
+    Release 3.0 leaves out ``removal`` and ``lack``.
     """
 
     digest: str
@@ -34,6 +52,8 @@ class _LoggedSnapshot(Struct, array_like=True):
     is_complete: bool
     has_unsure: bool = False
     added_after: int | None = None
+    removal: Removal | None = None
+    lack: _LoggedLack | None = None
 
 
 class _JobMatch(Struct, frozen=True, gc=False):
@@ -71,6 +91,18 @@ class _LoggedJobs:
         is_logged = self._same_set.definitions.get(job) == definition
         return _JobMatch(is_logged, is_old, may_be_left_out and is_logged and bool(self._old))
 
+    def has_others(self, job_set: JobSet) -> bool:
+        """Return True if the logged set has a job or a schedule that ``job_set`` lacks, or may have one."""
+        if self._same_set is not None:
+            return _has_others(self._same_set, job_set)
+        if not self.snapshot.is_complete:
+            return True
+        return not self._old | self._new <= _split_hashes(_join_hashes(job_set, job_set.definitions))
+
+
+def _has_others(before: JobSet, after: JobSet) -> bool:
+    return not before.definitions.items() <= after.definitions.items()
+
 
 def _hash_job(job: str, definition: str) -> bytes:
     return hashlib.sha256(f"{len(job)}:{job} {definition}".encode("utf-8", "surrogatepass")).digest()[:HASH_BYTES]
@@ -99,6 +131,7 @@ def load_job_set(state: ClaimState, event: JobsLoaded, now: Instant) -> ClaimSta
         loaded=MappingProxyType(loaded),
         back=frozenset(back | (before.back - changed)),
         soonest=event.soonest or tuple(definitions)[:JOB_SNAPSHOT_LIMIT],
+        loaded_at=now.boot,
     )
     older = [old for old in state.sets if old.digest != digest]
     state = replace(state, sets=(new, *older)[:REMEMBERED_SETS])
@@ -107,14 +140,24 @@ def load_job_set(state: ClaimState, event: JobsLoaded, now: Instant) -> ClaimSta
     since = max(int(now.wall), _find_reach(state.ledger, now))
     known = state.known
     added = {job: after for job, after in known.added.items() if job not in changed}
-    return _adopt(state, {**known.since.changed, **dict.fromkeys(changed, since)}, known.unsure - changed, added)
+    loads = dict.fromkeys(sorted(changed), since)
+    earlier = known.removal
+    has_removed = _has_others(before, new)
+    lacked = LackedJobs(loads, since, earlier.loaded_at, earlier.claimed_until, has_removed) if loads else None
+    removal = Removal(int(now.wall), since) if has_removed else earlier
+    return _adopt(state, {**known.since.changed, **loads}, known.unsure - changed, added, removal, lacked)
 
 
-def compare_with_log(state: ClaimState, now: Instant, others: Iterable[tuple[float, float]]) -> ClaimState:
+def compare_with_log(
+    state: ClaimState, now: Instant, others: Iterable[tuple[float, float]], lost_until: EpochSeconds
+) -> ClaimState:
     """Find out since when each loaded job has been in force, at the beginning of a term.
 
-    A job that the log's job set lacks counts from its load, but not from before the last time that another leader
-    decided without it. ``others`` has the terms that this node has watched, as in ``Term``.
+    The sweep takes a job that the log's job set lacks from its load on, but not from before the last time that another
+    leader decided without it. The earlier times go into ``KnownJobs.lacked``.
+
+    ``others`` has the terms that this node has watched, as in ``Term``. Lost records may have claimed any job up to
+    ``lost_until``.
     """
     ledger = state.ledger
     current = _get_current(state)
@@ -123,23 +166,49 @@ def compare_with_log(state: ClaimState, now: Instant, others: Iterable[tuple[flo
     since: dict[str, int] = {}
     added: dict[str, int] = {}
     unsure: list[str] = []
+    absent: list[str] = []  # certainly not in the log's job set
+    recent: list[str] = []
     for job, definition in current.definitions.items():
         found = logged.match(job, definition)
         if not found.is_logged:
             since[job] = max(last_decision, to_wall(current.loaded[job], now))
             added[job] = last_decision
+            if not found.may_be_left_out:
+                absent.append(job)
         elif job in current.back:
             since[job] = to_wall(current.loaded[job], now)
         elif not found.is_old:
             # The job may have changed recently, so what the last leader knew about such jobs still applies.
             since[job] = ledger.known.get_since(job)
+            recent.append(job)
             if logged.snapshot.has_unsure:
                 unsure.append(job)
             elif logged.snapshot.added_after is not None:
                 added[job] = logged.snapshot.added_after
         if found.may_be_left_out:
             unsure.append(job)
-    return _adopt(state, since, frozenset(job for job in unsure if since[job] > ledger.decided), added)
+    has_removed = logged.has_others(current)
+    earlier = logged.snapshot.removal
+    removal = earlier or Removal(0, last_decision)
+    removal = replace(removal, claimed_until=max(removal.claimed_until, lost_until))
+    lacked = None
+    if absent and ledger.known.digest:
+        claimed_until = removal.claimed_until if earlier or lost_until else None
+        loads = _find_loads(current, absent, now)
+        lacked = LackedJobs(loads, last_decision, removal.loaded_at, claimed_until, has_removed)
+    elif (lack := logged.snapshot.lack) is not None:
+        # The leader that added these jobs may have ended before it decided their gap, or in the middle of that.
+        lacked = LackedJobs(
+            _find_loads(current, recent, now), lack.until, lack.stale_until, lack.until, lack.has_removed
+        )
+    if has_removed:
+        removal = Removal(to_wall(current.loaded_at, now), max(last_decision, lost_until))
+    still_unsure = frozenset(job for job in unsure if since[job] > ledger.decided)
+    return _adopt(state, since, still_unsure, added, removal, lacked)
+
+
+def _find_loads(job_set: JobSet, jobs: Iterable[str], now: Instant) -> dict[str, EpochSeconds]:
+    return {job: to_wall(job_set.loaded[job], now) for job in jobs}
 
 
 def _get_current(state: ClaimState) -> JobSet:
@@ -186,7 +255,7 @@ def forget_future(state: ClaimState, now: Instant) -> ClaimState:
     if state.known is None or state.known.latest <= now.wall + MAX_CLOCK_LEAD:
         return state
     since = {job: min(at, int(now.wall)) for job, at in state.known.since.changed.items()}
-    return _adopt(state, since, state.known.unsure, state.known.added)
+    return _adopt(state, since, state.known.unsure, state.known.added, state.known.removal, state.known.lacked)
 
 
 def to_wall(boot: float, now: Instant) -> int:
@@ -199,7 +268,14 @@ def _find_reach(ledger: Ledger, now: Instant) -> int:
     return ledger.reach if ledger.reach <= now.wall + MAX_CLOCK_LEAD else int(now.wall)
 
 
-def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str], added: Mapping[str, int]) -> ClaimState:
+def _adopt(
+    state: ClaimState,
+    since: Mapping[str, int],
+    unsure: frozenset[str],
+    added: Mapping[str, int],
+    removal: Removal,
+    lacked: LackedJobs | None,
+) -> ClaimState:
     """Put the current job set in force. Times up to which the log has decided everything need not be kept."""
     current = _get_current(state)
     ledger = state.ledger
@@ -207,8 +283,13 @@ def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str], 
     since = {job: at for job, at in since.items() if at > ledger.decided and job in current.definitions}
     # An added job matters only if times remain between the last decision without it and its own `since`.
     added = {job: after for job, after in added.items() if since.get(job, after) > after and job not in unsure}
-    unchanged = (job for job in current.soonest if job not in since)
-    changed = (job for job in current.soonest if job in since)
+    recent = set(since)
+    lack = None
+    if lacked is not None:
+        recent.update(lacked.loads)
+        lack = _LoggedLack(lacked.until, lacked.stale_until, lacked.has_removed)
+    unchanged = (job for job in current.soonest if job not in recent)
+    changed = (job for job in current.soonest if job in recent)
     snapshot = _LoggedSnapshot(
         current.digest,
         old=_join_hashes(current, unchanged),
@@ -216,14 +297,18 @@ def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str], 
         is_complete=len(current.soonest) == len(current.definitions),
         has_unsure=not unsure.isdisjoint(since),
         added_after=min(added.values(), default=None),
+        removal=removal,
+        lack=lack,
     )
     logged = read_metadata(ledger, JOB_SNAPSHOT, _LoggedSnapshot)
-    is_logged = logged is not None and logged.digest == current.digest and not since
+    is_logged = logged is not None and (logged.digest, logged.removal) == (current.digest, removal) and not since
     known = KnownJobs(
         KnownSince(current.digest, 0, MappingProxyType(since)),
         latest,
         unsure,
         MappingProxyType(added),
+        removal,
+        lacked,
         snapshot=None if is_logged else to_builtins(snapshot),
     )
     return replace(state, known=known)

@@ -219,9 +219,10 @@ def _open(state: ClaimState, term: Term, nonce: str, now: Instant) -> Result:
     lag = None if term.raise_floor else clocks.find_blocking_lag(state, now)
     if lag is not None:
         return _stand_down(state, term, lag)
-    if state.known is None:
-        state = known_jobs.forget_future(known_jobs.compare_with_log(state, now, term.others), now)
     floor, changes, alarms = reading.cover_lost_records(state, term, now)
+    if state.known is None:
+        lost_until = floor if floor > ledger.decided else 0
+        state = known_jobs.forget_future(known_jobs.compare_with_log(state, now, term.others, lost_until), now)
     if state.full:
         # A higher floor lets old records be trimmed. Otherwise no term could open on a full store.
         decided = ledger.decided if ledger.through else ledger.reach  # The records of 2.1 have no `through`.

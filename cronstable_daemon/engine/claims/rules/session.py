@@ -160,7 +160,15 @@ class Session:
             # The store may have brought trimmed records back.
             self._trimmed_below = 0
         self._resolve_withdrawn(now)
+        self._open_lacked_gap()
         return commands
+
+    def _open_lacked_gap(self) -> None:
+        """Open the gap of the jobs that the leader has lacked. That happens once, so a rewind cannot repeat it."""
+        known = self.state.known
+        if self.is_open and known is not None and known.lacked is not None:
+            self.gaps.open_lacked(known.lacked, self.jobs)
+            self.state = replace(self.state, known=replace(known, lacked=None))
 
     def _correct_inherited_work(self, before: ClaimState, now: Instant) -> None:
         """At the start of a term, keep a rollback from bringing back waits and backlog that were already handled.

@@ -298,6 +298,30 @@ class JobSet(Struct, frozen=True):
     loaded: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
     back: frozenset[str] = frozenset()  # jobs that this process had, lost in a reload and has again
     soonest: tuple[str, ...] = ()  # the jobs that the log remembers one by one
+    loaded_at: float = 0.0  # boot time
+
+
+class Removal(Struct, frozen=True, array_like=True):
+    """The last change of the log's job set that took a job out, or moved its schedule."""
+
+    loaded_at: EpochSeconds  # when its node had loaded the set without the job
+    claimed_until: EpochSeconds  # no later time of a job outside the set is claimed
+
+
+class LackedJobs(Struct, frozen=True, eq=False):
+    """The jobs that a leader has lacked ``until`` a time. See the rule ``added-jobs`` in claims/README.md.
+
+    ``loads``: when this node loaded each of them.
+    ``stale_until``: a node that has had such a job since this time has only missed its removal.
+    ``claimed_until``: an earlier leader may have started their times up to this one. None if the log does not say.
+    ``has_removed``: the edit has also removed a job or moved a schedule, so it may be an unrecognized rename.
+    """
+
+    loads: Mapping[str, EpochSeconds]
+    until: EpochSeconds
+    stale_until: EpochSeconds
+    claimed_until: EpochSeconds | None
+    has_removed: bool
 
 
 class KnownJobs(Struct, frozen=True):
@@ -307,6 +331,8 @@ class KnownJobs(Struct, frozen=True):
     latest: int
     unsure: frozenset[str]  # jobs that count as changed only because the log could not remember them
     added: Mapping[str, int]  # new jobs that an earlier daemon may have had, after the given time
+    removal: Removal
+    lacked: LackedJobs | None  # until its gap is opened
     snapshot: Json  # the job-set snapshot, until it is logged
     refused: Json = None  # that snapshot, after the store has refused a record with it
     is_retried: bool = False  # a record without it was refused too, so its size is not to blame

@@ -82,7 +82,7 @@ class LogGapCloser:
         """Return True if the state store, if there is one, is open, and all that the gap needs has been read."""
         if term.log.has_open_loss:
             return False  # A catch-up would end the retries in the dump, as if they had failed.
-        if gap.kind is GapKind.UNKNOWN and not self._loss_detector.is_checked:
+        if gap.kind in (GapKind.UNKNOWN, GapKind.LACKED) and not self._loss_detector.is_checked:
             return False
         if not gap.after and not await self._beginning.refresh():
             return False

@@ -7,11 +7,11 @@ from msgspec import Struct
 
 from cronstable.election.seen_writes import SeenWrites
 from cronstable.model.clock import Clock, EpochSeconds
-from cronstable.model.decision import Reason
+from cronstable.model.decision import IN_ROLLOUT, LEADER_LACKED, MAY_BE_RENAMED, Reason
 from cronstable.model.job import Job
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.open_log import OpenLog
-from cronstable_daemon.engine.claims.values import CatchUpMode, Gap, GapKind, Leftover, is_exclusive
+from cronstable_daemon.engine.claims.values import CatchUpMode, Gap, GapKind, LackedJobs, Leftover, is_exclusive
 from cronstable_daemon.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable_daemon.engine.missed.job_snapshots import Presence
 from cronstable_daemon.engine.missed.last_leader import LastLeader
@@ -71,6 +71,8 @@ class LogGapDecider:
         if is_rolled_back(found.gap, found.log):
             self._missed.skip_forgotten(found.job, found.ranges, found.past)
             return True
+        if found.gap.lacked is not None:
+            return self._decide_lacked(found, found.gap.lacked)
         return self._decide_unknown(found) if found.gap.kind is GapKind.UNKNOWN else self._decide_unclaimed(found)
 
     async def decide_leftover(self, runs: RunsSnapshot, leftover: Leftover) -> None:
@@ -113,6 +115,26 @@ class LogGapDecider:
         if not self._catch_up_or_skip(job, certain, window, found.must_give_up):
             return False
         self._missed.skip(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED)
+        return True
+
+    def _decide_lacked(self, found: JobGap, lacked: LackedJobs) -> bool:
+        """Decide the times that a leader has passed without the job. Return False if the backlog is full."""
+        job, past = found.job, found.past
+        # The log lists each claim above its floor.
+        claimed_until = found.log.floor if lacked.claimed_until is None else lacked.claimed_until
+        proven = clip(found.ranges, claimed_until)
+        lost = [part for each in proven for part in past.find_open(each, is_proven=True)]
+        late = [] if lacked.has_removed else clip(lost, lacked.loads[job.name])
+        if found.has_shared_history:
+            doubted = subtract(found.ranges, proven)
+            lost += [part for each in doubted for part in past.find_open(each, is_proven=False)]
+        reason = Reason.OUTSIDE_WINDOW
+        detail = MAY_BE_RENAMED if lacked.has_removed else LEADER_LACKED
+        if self._missed.catch_up_or_skip(job, late, reason, self._claims.wall, detail=detail, cause=IN_ROLLOUT):
+            lost = subtract(lost, late)
+        elif not found.must_give_up:
+            return False
+        self._missed.skip(job, subtract(lost, ()), reason, detail, IN_ROLLOUT)
         return True
 
     def _decide_unknown(self, found: JobGap) -> bool:

@@ -150,7 +150,7 @@ class LogGapDetector(RunObserver):
         week = int(self._claims.wall) // WEEK
         recorded_jobs, recorded_week = term.recorded
         is_recorded = recorded_jobs is jobs and recorded_week == week
-        if is_recorded or self._open_gaps.ready or not term.log.has_same_term(self._claims.open_log):
+        if is_recorded or self._open_gaps.unsettled or not term.log.has_same_term(self._claims.open_log):
             return
         term.recorded = (jobs, week)
         found = ScheduleRecord.record(jobs.values(), self._claims.wall, LOGGED_BYTES - BYTES_PER_LISTED_JOB * len(jobs))

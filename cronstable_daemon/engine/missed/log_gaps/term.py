@@ -2,6 +2,7 @@
 
 from msgspec import Struct, field
 
+from cronstable.model.clock import EpochSeconds
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.open_gaps import OpenGaps
 from cronstable_daemon.engine.claims.open_log import OpenLog
@@ -18,6 +19,7 @@ class GapProgress(Struct):
     shrunk_at: float  # when the backlog last had room or became shorter
     backlog: int = 0  # its length in the last round
     is_full: bool = False  # a job's late runs did not fit into the backlog in this round
+    starts: dict[str, EpochSeconds] = field(default_factory=dict)  # in a gap of lacked jobs: since when each counts
 
 
 class Term(Struct):

@@ -18,6 +18,7 @@ from cronstable_daemon.engine.missed.beginning import HistoryBeginning
 from cronstable_daemon.engine.missed.checkpoints import has_checkpoint
 from cronstable_daemon.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots, Presence
+from cronstable_daemon.engine.missed.log_gaps.added_jobs import AddedJobFinder
 from cronstable_daemon.engine.missed.log_gaps.decider import JobGap, LogGapDecider
 from cronstable_daemon.engine.missed.log_gaps.term import GapProgress, Term, is_gap_open
 from cronstable_daemon.engine.missed.missed import MissedRuns
@@ -41,6 +42,7 @@ class LogGapVisitor:
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _term_checkpoints: TermCheckpoints
+    _added_jobs: AddedJobFinder
     _decider: LogGapDecider
     _beginning: HistoryBeginning
     _history_reader: HistoryReader
@@ -54,6 +56,9 @@ class LogGapVisitor:
 
     async def visit_jobs(self, term: Term, work: GapProgress) -> None:
         """Visit the jobs in ``work.left``. A job stays there if it has to wait for the next round."""
+        if (lacked := work.gap.lacked) is not None:
+            work.starts = await self._added_jobs.find_starts(term.log, lacked, work.left)
+            work.left = list(work.starts)
         names, work.left = work.left, []
         try:
             await for_each(names, partial(self._visit, term, work, await self._history_reader.read_runs()))
@@ -94,7 +99,7 @@ class LogGapVisitor:
             return None
         has_shared_history = self._state.shared and stored is not None
         through = self._term_checkpoints.get_through(job.name) if has_shared_history else None
-        presence = self._find_presence(term, gap, job, through)
+        presence = self._find_presence(term, work, job, through)
         return JobGap(
             log=term.log,
             gap=gap,
@@ -112,12 +117,14 @@ class LogGapVisitor:
         """Return True if the store is shared, and this term has not read the job's checkpoint from it yet."""
         return self._state.shared and not self._term_checkpoints.is_read(job.name)
 
-    def _find_presence(self, term: Term, gap: Gap, job: Job, through: EpochSeconds | None) -> Presence:
+    def _find_presence(self, term: Term, work: GapProgress, job: Job, through: EpochSeconds | None) -> Presence:
         """Return since when the job has been in force, and under which schedule.
 
         The state store may lack the schedule before an edit, so the last leader's record in the log comes first.
         """
-        is_new = gap.kind is GapKind.UNLISTED and term.log.is_new_job(job.name)
+        if (start := work.starts.get(job.name)) is not None:
+            return Presence(start, absent_until=start)
+        is_new = work.gap.kind is GapKind.UNLISTED and term.log.is_new_job(job.name)
         names = self._snapshots.list_former_names(job)
         if not is_new or (former := term.schedules.find_former(job, find_zone, names)) is None:
             return self._snapshots.find(job, through)

@@ -510,7 +510,7 @@ def skips_the_number_of_an_unknown_append(patch: pytest.MonkeyPatch) -> Options:
 
 def starts_without_an_open_record(patch: pytest.MonkeyPatch) -> Options:
     def opens_in_memory(state: ClaimState, term: Term, nonce: str, now: Instant) -> claim_log.Result:
-        fence, state = max(state.ledger.fence, state.fence) + 1, known_jobs.compare_with_log(state, now, ())
+        fence, state = max(state.ledger.fence, state.fence) + 1, known_jobs.compare_with_log(state, now, (), 0)
         return structs.replace(
             state, term=structs.replace(term, phase=TermPhase.OPEN, nonce=nonce, fence=fence, opened_at=now.wall)
         ), ()
