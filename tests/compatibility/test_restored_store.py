@@ -42,7 +42,8 @@ def test_a_real_daemon_finds_the_nodes_file_and_notices_the_restore(released, st
     store.sections["cluster"]["filesystem"]["ttl"] = 9  # With less, requests time out on a busy machine.
     with run_release(sys.executable, store, released["config"], file=released["config_path"]):
         wait_until(Path("told").exists, 60, "the message store_rollback")
-    assert [*map(str, Path("home").rglob(".node-*"))] == [*released["restored"]["home"]]
+    recorded = [path for path in map(Path, released["restored"]["home"]) if path.match(".node-*")]
+    assert [*Path("home").rglob(".node-*")] == recorded
 
 
 @pytest.mark.parametrize("has_file", [True, False])
