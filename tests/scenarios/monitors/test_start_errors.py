@@ -147,6 +147,20 @@ async def test_new_containers_send_nothing_for_a_day_unless_the_errors_change_or
 
 
 @virtual
+async def test_a_cluster_tells_of_a_missing_user_once_and_again_if_it_is_missing_after_a_repair():
+    async with Site(election="claims").running() as site:
+        site.state = "shared"
+        sections = {"cluster": site.locate_election(), "state": site.locate_state(), **DEFAULTS}
+        for keys, count in [({"user": "no-such-user"}, 1), ({}, 1), ({"user": "no-such-user"}, 2)]:
+            site.write("a.yaml", TIDY | keys, **sections)
+            nodes = [await site.start(name) for name in "ab"]
+            await anyio.sleep(330 if keys else 10)
+            assert len(site.told) == count
+            for node in nodes:
+                await node.stop()
+
+
+@virtual
 async def test_the_message_names_more_files_than_it_has_lines_for():
     async with Site().running() as site:
         site.write("a.yaml", BACKUP, **DEFAULTS)
