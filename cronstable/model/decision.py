@@ -188,7 +188,7 @@ IN_ROLLOUT: Final = "in-rollout"
 LEADER_LACKED: Final = "the leader did not have the job yet"
 MAY_BE_RENAMED: Final = f"{LEADER_LACKED}, but a job that was removed or moved since may have done its work"
 IN_CRON: Final = "in-cron"
-"""The cause of a ``not-admitted`` time that cron has run. Nodes of 2.10 would ask to repair a skip for a new reason."""
+"""The cause of a ``not-admitted`` time that cron has run."""
 _SAID_BY_DETAIL: Final = frozenset(
     {
         Reason.WAITING,

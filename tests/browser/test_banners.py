@@ -57,10 +57,6 @@ def test_each_kind_of_trouble_is_a_banner_with_the_words_and_the_colour_of_statu
         expect_banners(page, [cell.text for cell in cells])
         expect(page.locator(".banner.bad")).to_have_count(sum(cell.style == BAD for cell in cells))
     assert page.locator(".banner code").all_inner_texts() == reasons
-    del summary["troubles"]  # as from a node of the last release
-    mock_response(page, "summary", summary)
-    page.reload()
-    expect_banners(page, [each["message"] for each in conditions])
 
 
 def test_a_node_that_never_leads_is_calm_until_nobody_else_can(daemons, open_page, tmp_path, capsys):

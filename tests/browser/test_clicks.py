@@ -93,11 +93,7 @@ def test_a_second_click_neither_confirms_a_new_dialog_nor_falls_through_a_closed
     assert site.get("jobs/idle-1")["paused"] is None
 
 
-@pytest.mark.parametrize("release", ["this", "last"])
-def test_a_stale_question_cancels_no_later_run(site, page, release):
-    if release == "last":
-        answer = {"status": 404, "json": {"error": "no such route", "code": "no-route"}}
-        page.route(match_path("jobs/sync/cancel/runs"), lambda route: route.fulfill(**answer))
+def test_a_stale_question_cancels_no_later_run(site, page):
     first = site.request("POST", "jobs/sync/start")["run_id"]
     expect(page.locator("[data-job=sync] .chip")).to_have_text("running")
     press(find_button(page, "Cancel sync"))

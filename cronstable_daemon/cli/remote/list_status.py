@@ -319,7 +319,7 @@ def _format_next_start(entry: JobJson, now: float) -> Cell:
         left = math.inf
     pause_end = read_time(to_object(entry.get("paused")).get("until"))
     if pause_end is not None and now + left < pause_end:
-        return _format_next(entry) if "next_after_pause" in entry else Cell("after the pause", DIM)
+        return _format_next(entry)
     retry_at = read_time(to_object(entry.get("retry")).get("nextRetryAt"))
     if retry_at is not None and retry_at - now < left:
         return _format_next_in(retry_at - now)

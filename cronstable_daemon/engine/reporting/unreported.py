@@ -230,7 +230,7 @@ class UnreportedFinder:
             return False
         if policy.equates_misses or request is None or request.event is _Event.TURNED_ON:
             return True
-        # A node of 2.10 records such a miss and opens no alert. An upgrade must not send those.
+        # Release 2.10 has stored such misses without an alert. An upgrade must not send those.
         return request.event is _Event.UNMUTED and self._was_muted(job, row)
 
     def _was_muted(self, job: Job, row: RunRecord) -> bool:

@@ -122,7 +122,7 @@ class CancelCommands:
         """Return the ids of this node's work that the command covers, or None for all."""
         if command.runs is None:
             return None
-        return frozenset(self._select(command, self._work.describe(command.job), self._replica.node))
+        return frozenset(self._work.describe(command.job).select(command.runs, pending=command.pending))
 
     async def _settle_retries(self, job: str, found: CancelAnswers, *, on_each_node: bool) -> None:
         """Cancel or doubt the retries that no node has answered for."""
@@ -259,7 +259,7 @@ class CancelCommands:
             known = "was last seen running the job" if has_run else "may have a run or a retry of the job"
             found.doubts.append(Doubt(node, f"{node} {known}, and was not reached ({describe_error(error)})", has_run))
             return
-        ids = self._select(command, work, node)
+        ids = work.select(command.runs, pending=command.pending)
         if ids and work.is_per_node and may_spare:
             found.spared.append(node)
         elif ids:
@@ -271,18 +271,13 @@ class CancelCommands:
                 return
         found.answered.append(node)
 
-    def _select(self, command: CancelRun, work: Work, node: str | None) -> tuple[str, ...]:
-        """Return the ids in a node's ``work`` that the command covers."""
-        published = [run.key.run_id for place, run in self._replica.table.list_running(command.job) if place == node]
-        return work.select(command.runs, published, pending=command.pending)
-
     async def _cancel_on_leader(self, command: CancelRun, by: str, found: CancelAnswers) -> None:
         job = command.job
         if (leader := self._leader.find_name()) in found.answered:
             return
         try:
             work = await self._leader.ask(AskWork(job), Work)
-            if ids := self._select(command, work, leader):
+            if ids := work.select(command.runs, pending=command.pending):
                 found.add(await self._leader.ask(AskCancel(job, ids, by), Cancelled))
         except OSError as error:
             text = f"attempts of the job may still wait or run, because {describe_error(error)}"

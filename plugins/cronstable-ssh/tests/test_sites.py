@@ -1,7 +1,5 @@
 """Several sites with the same job on one account of a real SSH server."""
 
-import os
-
 import anyio
 import pytest
 
@@ -30,15 +28,3 @@ async def test_one_site_starts_an_attempt_once_and_deployment_id_overrides_its_n
     await node.runner(deploymentId="copy").start(node.request_night("a", "run-3"))
     with pytest.raises(RunnerUnavailable, match="another daemon"):
         await node.runner(deploymentId="copy").start(node.request_night("b", "run-4"))
-
-
-async def test_a_link_that_the_previous_release_has_made_is_removed_with_its_run(node, any_system):
-    await node.run("true", request=node.request_night("a", "run-1"))
-    await node.wait_for(lambda: not any_system.find("supervise"))
-    (folder,) = any_system.runs.iterdir()
-    link = folder.with_name("plain-0")
-    link.symlink_to(folder.name)
-    os.utime(folder, (0, 0))
-    node.host.clock.skipped += 600
-    await node.run("true")
-    await node.wait_for(lambda: not link.is_symlink())

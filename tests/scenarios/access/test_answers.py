@@ -5,7 +5,6 @@ import math
 import anyio
 import pytest
 
-from cronstable_daemon.features.control.rules.cancelling import Work
 from tests.daemons import DUE, virtual
 from tests.scenarios.access.sites import CONTROL, SITES, StoreSite, Web, job
 from tests.setups import Guide
@@ -58,20 +57,6 @@ async def test_a_retry_on_another_node_is_cancelled_only_if_it_is_named(cancels)
         assert "cancelled" in await ask(site, b, "/jobs/sync/cancel/runs", body)
         await site.wait_until(400)
         assert len(site.starts) == (1 if cancels == "the waiting retry" else 2)
-
-
-@pytest.mark.parametrize(
-    ("ids", "published", "pending", "selected"),
-    [
-        (("seen", "new"), ["seen"], False, ("seen",)),
-        (("new",), ["new"], True, ()),
-        (("first-attempt",), ["seen"], False, ("first-attempt",)),
-        (("first-attempt",), [], True, ("first-attempt",)),
-        (("first-attempt",), [], False, ()),
-    ],
-)
-def test_a_node_of_the_last_release_is_asked_to_cancel_only_what_was_seen(ids, published, pending, selected):
-    assert Work(ids, is_per_node=False).select(["seen"], published, pending=pending) == selected
 
 
 @virtual

@@ -36,7 +36,6 @@ class CancelEndpoint:
         command = CancelRun(request.match_info["name"], parse_flag(request, _ALL_NODES.name))
         return await self._respond(request, command)
 
-    # A node of 2.10 would ignore the ids in the body of the other route, and cancel every run.
     @post(
         "/jobs/{name}/cancel/runs",
         "Cancel only the named runs of a job",

@@ -28,8 +28,7 @@ function collectBanners(model) {
   if (contact.isDenied) banners.set("contact", { body: renderDenial(model) });
   if (model.isSignedOut) return banners; // what the page knows of the nodes is out of date
   if (!contact.ok) banners.set("contact", { icon: "failed", body: renderLostContact(model) });
-  // A balancer may choose a node of 2.10, which sends only its conditions.
-  for (const { reason, severity, message } of summary?.troubles ?? summary?.conditions ?? []) {
+  for (const { reason, severity, message } of summary?.troubles ?? []) {
     if (severity === "note") continue; // the Cluster view has it
     const beginsWithNode = model.members.some(({ node }) => message.startsWith(node)); // a name keeps its case
     const body = renderTimedMessage(beginsWithNode ? message : capitalize(message));

@@ -232,7 +232,7 @@ def shorten(versions: Sequence[JobVersion]) -> list[JobVersion]:
             former_counts[name] += 1
             if former_counts[name] > MAX_FORMER_VERSIONS:
                 continue
-        # Nodes of 2.10 must keep the same versions, so their fields decide. The other two fit into the blanks that
+        # A full record of 2.10 must keep its versions, so its fields decide. The later ones fit into the blanks that
         # this count includes, and the room between `MAX_BYTES` and the limit of a record.
         room -= len(json.dumps(to_builtins(each)[:_FIELDS_OF_2_10]))
         if room < 0:

@@ -20,34 +20,21 @@ class AskWork(Struct, frozen=True, tag="work"):
 class Work(Struct, frozen=True):
     """The ids of a job's active runs and waiting retry on a node. ``is_per_node``: each node runs it for itself.
 
-    ``started`` has the item of ``ids`` for each run that has started, by run id. A node of 2.10 does not send it.
+    ``started`` has the item of ``ids`` for each run that has started, by run id.
     """
 
     ids: tuple[str, ...]
     is_per_node: bool
-    started: dict[str, str] | None = None
+    started: dict[str, str]
 
-    def select(self, runs: Collection[str] | None, published: Collection[str], *, pending: bool) -> tuple[str, ...]:
-        """Return the ids that a ``CancelRun`` covers. ``published`` has the runs that the node has last shared."""
+    def select(self, runs: Collection[str] | None, *, pending: bool) -> tuple[str, ...]:
+        """Return the ids that a ``CancelRun`` covers."""
         if runs is None:
             return self.ids
-        if self.started is None:
-            return self._select_by_published(set(runs), published, pending=pending)
         named = {self.started[run] for run in runs if run in self.started}
         if pending:
             named |= set(self.ids).difference(self.started.values())
         return tuple(sorted(named))
-
-    def _select_by_published(self, runs: set[str], published: Collection[str], *, pending: bool) -> tuple[str, ...]:
-        """A retry has the id of its first attempt. So take all ids, unless the node has shared another run.
-
-        A run that it has started within the last moment is not shared yet, and can then be cancelled too.
-        """
-        named = tuple(each for each in self.ids if each in runs)
-        if named and not pending:
-            return named
-        is_unchanged = runs.issuperset(published) and (pending or bool(published))
-        return self.ids if is_unchanged else named
 
 
 class AskCancel(Struct, frozen=True, tag="cancel"):

@@ -78,7 +78,6 @@ class WorkAnswer(Struct, frozen=True):
 
     Its scheduler has seen the times in ``watched``, and has started only the known ones among them. ``absences`` has,
     by node, the times around its last orderly stop that it has not started.
-    ``adopts`` is only sent: a stopping node of the previous release hands over no run without it.
     ``peer_names`` has, by address, the name of each peer that it has met.
     """
 
@@ -86,5 +85,4 @@ class WorkAnswer(Struct, frozen=True):
     watched: TimeRange
     absences: dict[str, TimeRange]
     jobs: dict[str, JobAnswer]
-    adopts: bool = True
     peer_names: dict[str, str] = {}

@@ -296,10 +296,6 @@ clean_up() {
   find "${folder%/*}/" -mindepth 1 -maxdepth 1 -type d -mmin +2880 | while read -r folder; do
     is_active || rm -rf "$folder"
   done
-  # The previous release links the plain name of a run to its folder.
-  for link in "${folder%/*}"/*; do
-    [ -L "$link" ] && [ ! -e "$link" ] && rm -f "$link"
-  done
 }
 
 # Answers one request per line. Only a cancel may arrive before the last answer is complete.

@@ -18,7 +18,7 @@ SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
     [
         ({}, "in 10 min"),
         ({"paused": {"until": SOON}}, "in 10 min"),
-        ({"paused": {"until": LATER}}, "after the pause"),
+        ({"paused": {"until": LATER}, "next_timestamp": 600, "next_after_pause": 7200}, "in 2 h"),
         ({"retry": {"attempt": 1, "nextRetryAt": SOON}}, "in 1 min"),
         ({"retry": {"attempt": 1, "nextRetryAt": LATER}}, "in 10 min"),
         ({"retry": {"attempt": 1, "nextRetryAt": SOON}, "scheduled_in": None, "schedule": "@manual"}, "in 1 min"),

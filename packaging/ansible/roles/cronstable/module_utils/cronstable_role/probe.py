@@ -1,6 +1,6 @@
 """Reads a folder as the daemon would. The role runs this file's source in an environment of cronstable.
 
-That environment may hold the previous release, so import only what that has too, or list it in ``_MODULES``.
+That environment may hold the previous release, so import only what that has too.
 """
 
 from __future__ import annotations
@@ -13,21 +13,12 @@ import re
 import ssl
 import sys
 from collections.abc import Iterator, Mapping
-from importlib import import_module
-from importlib.util import find_spec
 from typing import Any, TypedDict
 
 _SERVER_KEYS = ("url", "endpoints", "service", "host", "hostaddr", "port", "datacenter", "apiServer", "kubeconfig")
 _DATA_KEYS = ("path", "database", "dbname", "db", "schema", "options", "namespace", "prefix", "deploymentId")
 _STORE_KEYS = (*_SERVER_KEYS, *_DATA_KEYS, "electionName", "leaseName", "leaseNamespace")
 """The keys, also in a URL's query, that say which store is meant. Credentials and timeouts do not."""
-_MODULES = {
-    "load_once": ("cronstable_daemon.cli.loading", "cronstable.cli.loading"),
-    "list_counted": ("cronstable.model.job_edits", "cronstable.engine.state.rules.versions"),
-    "find_local_token": ("cronstable_daemon.cli.remote.node_options", "cronstable_builtin.remote.node_options"),
-    "NodeError": ("cronstable_daemon.cli.remote.client", "cronstable_builtin.remote.client"),
-}
-"""The module that has each name in this release, and in the previous one."""
 
 
 class Facts(TypedDict):
@@ -38,15 +29,12 @@ class Facts(TypedDict):
     web_problems: list[str]
 
 
-def _import(name: str) -> Any:
-    present, previous = _MODULES[name]
-    return getattr(import_module(present if find_spec("cronstable_daemon") else previous), name)
-
-
 def describe(folder: str) -> Facts:
     from cronstable.config import format_findings
+    from cronstable.model.job_edits import list_counted
+    from cronstable_daemon.cli.loading import load_once
 
-    result = _import("load_once")(folder)
+    result = load_once(folder)
     if (config := result.config) is None:
         sys.exit(format_findings(result.findings))
     jobs = {job.name: job for job in config.jobs}
@@ -54,7 +42,7 @@ def describe(folder: str) -> Facts:
     return {
         "job_set_id": config.job_set_id,
         "jobs": list(jobs),
-        "run_all_jobs": _import("list_counted")(jobs, config.rules),
+        "run_all_jobs": list_counted(jobs, config.rules),
         "stores": {name: _name_store(each.backend.name, each.section) for name, each in stores.items() if each},
         "web_problems": list(_check_web(config.sections.get("web", {}))),
     }
@@ -76,6 +64,9 @@ def _drop_credentials(value: object) -> str:
 
 def _check_web(web: Mapping[str, Any]) -> Iterator[str]:
     """Yield the reasons why the role could not reach a daemon with this section."""
+    from cronstable_daemon.cli.remote.client import NodeError
+    from cronstable_daemon.cli.remote.node_options import find_local_token
+
     listen, tls = web.get("listen") or [""], web.get("tls") or {}
     address = os.environ.get("CRONSTABLE_URL") or (listen if isinstance(listen, str) else listen[0])
     if not address:
@@ -91,8 +82,8 @@ def _check_web(web: Mapping[str, Any]) -> Iterator[str]:
     has_limits = any("jobs" in token or "userHeader" in token for token in web.get("authTokens") or ())
     if has_limits and not (os.environ.get("CRONSTABLE_TOKEN") or os.environ.get("CRONSTABLE_TOKEN_FILE")):
         try:
-            _import("find_local_token")(web)
-        except _import("NodeError"):
+            find_local_token(web)
+        except NodeError:
             yield "the role needs a `control` token from a file, without `jobs` and `userHeader`; label it `local`"
 
 
