@@ -27,13 +27,13 @@ FOLDER = "/home/admin/site/cronstable.d"
 def download_libraries():
     """Fetch the wheels that the lab's index offers. This needs the network, so the outer pytest does it.
 
-    The last release runs on Debian's own Python, as before an upgrade. So does the laptop's Ansible.
+    The laptop's Ansible builds the wheels with Debian's own Python.
     """
     plugins = ("postgres", "notify-webhook", "logs", "flow", "calendars", "gossip")
     files = ["pyproject.toml", *(f"plugins/cronstable-{name}/pyproject.toml" for name in plugins)]
     commit = RELEASES[LAST_RELEASE]
     released = [subprocess.check_output(["git", "show", f"{commit}:{file}"], cwd=REPO, text=True) for file in files]
-    for python, texts in (("3.11", released), ("3.15", [(REPO / file).read_text() for file in files])):
+    for python, texts in (("3.11", []), ("3.15", released), ("3.15", [(REPO / file).read_text() for file in files])):
         lists = (tomllib.loads(text)["project"]["dependencies"] for text in texts)
         wanted = [line for lines in lists for line in lines if not line.startswith("cronstable")]
         wanted.append("typing-extensions")  # 3.11 needs it, but pip evaluates the markers for its own Python.

@@ -123,9 +123,9 @@ def set_up_last_release(site):
     site.type_in(f"rm {FOLDER}/outdated.txt")
     site.laptop.sh(f"tar -cf {RECORDS}/site.tar -C ~admin site")
     by_hand, b = read_blocks(RECORDS / "docs/install/by-hand.md"), site.nodes[1]
-    b.sh("apt-get update; apt-get install -y python3-venv")
-    steps = "".join(by_hand[heading][0] for heading in ("Install", "Copy the files", "Start"))
-    site.type_in(f"tar -xf {RECORDS}/site.tar; {unpack}{steps}", on=b, folder="~")
+    upload = f"tar -xf {RECORDS}/site.tar; mv site cronstable-upload"
+    steps = by_hand["Install"][0] + by_hand["Copy the files"][1] + by_hand["Start"][0]
+    site.type_in(f"{upload}; {unpack}{steps}", on=b, folder="~")
     wait_until_whole(site.nodes)
 
 
