@@ -86,3 +86,13 @@ def test_a_single_row_is_added_as_if_it_came_twice(seed):
         merged = add_rows(part, [new, new], (), step, 100.0)
         assert add_rows(part, [new], (), step, 100.0) == merged
         part = merged
+
+
+def test_the_last_failure_outlasts_the_node_that_had_it():
+    table = RunTable()
+    for at in range(1, 30):
+        node, outcome = ("old", Outcome.FAILURE) if at == 1 else ("new", Outcome.SUCCESS)
+        row = RunRecord(RunKey(str(at), "job", at), outcome, 0, at, at, 0, node=node)
+        table.add("job", node, [row], at, share=False)
+    table.prune({"job"}, {"new"}, now=10 * 86_400)
+    assert table.get("job").last_failure == 1
