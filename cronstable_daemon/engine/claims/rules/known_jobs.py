@@ -22,6 +22,7 @@ from cronstable_daemon.engine.claims.rules.types import (
     Ledger,
     Removal,
 )
+from cronstable_daemon.engine.state.rules.rollouts import ROLLOUT_TIME
 
 REMEMBERED_SETS: Final = 8
 JOB_SNAPSHOT_LIMIT: Final = 2000
@@ -90,6 +91,14 @@ class _LoggedJobs:
             return _JobMatch(is_listed, is_old, may_be_left_out)
         is_logged = self._same_set.definitions.get(job) == definition
         return _JobMatch(is_logged, is_old, may_be_left_out and is_logged and bool(self._old))
+
+    def inherit_lack(self, job_set: JobSet, now: Instant) -> LackedJobs | None:
+        """Return the jobs that an earlier leader has just added. It may have ended in the middle of their gap."""
+        lack = self.snapshot.lack
+        if lack is None or now.wall >= lack.until + ROLLOUT_TIME:
+            return None
+        jobs = (job for job, definition in job_set.definitions.items() if _hash_job(job, definition) in self._new)
+        return LackedJobs(_find_loads(job_set, jobs, now), lack.until, lack.stale_until, lack.until, lack.has_removed)
 
     def has_others(self, job_set: JobSet) -> bool:
         """Return True if the logged set has a job or a schedule that ``job_set`` lacks, or may have one."""
@@ -167,7 +176,6 @@ def compare_with_log(
     added: dict[str, int] = {}
     unsure: list[str] = []
     absent: list[str] = []  # certainly not in the log's job set
-    recent: list[str] = []
     for job, definition in current.definitions.items():
         found = logged.match(job, definition)
         if not found.is_logged:
@@ -180,7 +188,6 @@ def compare_with_log(
         elif not found.is_old:
             # The job may have changed recently, so what the last leader knew about such jobs still applies.
             since[job] = ledger.known.get_since(job)
-            recent.append(job)
             if logged.snapshot.has_unsure:
                 unsure.append(job)
             elif logged.snapshot.added_after is not None:
@@ -191,16 +198,11 @@ def compare_with_log(
     earlier = logged.snapshot.removal
     removal = earlier or Removal(0, last_decision)
     removal = replace(removal, claimed_until=max(removal.claimed_until, lost_until))
-    lacked = None
+    lacked = logged.inherit_lack(current, now)
     if absent and ledger.known.digest:
         claimed_until = removal.claimed_until if earlier or lost_until else None
         loads = _find_loads(current, absent, now)
         lacked = LackedJobs(loads, last_decision, removal.loaded_at, claimed_until, has_removed)
-    elif (lack := logged.snapshot.lack) is not None:
-        # The leader that added these jobs may have ended before it decided their gap, or in the middle of that.
-        lacked = LackedJobs(
-            _find_loads(current, recent, now), lack.until, lack.stale_until, lack.until, lack.has_removed
-        )
     if has_removed:
         removal = Removal(to_wall(current.loaded_at, now), max(last_decision, lost_until))
     still_unsure = frozenset(job for job in unsure if since[job] > ledger.decided)
