@@ -183,6 +183,7 @@ lazy from cronstable.plugin.contract.host import Reconfigurable as Reconfigurabl
 lazy from cronstable.plugin.contract.host import ReloadHealth as ReloadHealth
 lazy from cronstable.plugin.contract.host import Service as Service
 lazy from cronstable.plugin.contract.host import SlotView as SlotView
+lazy from cronstable.plugin.contract.host import Standby as Standby
 lazy from cronstable.plugin.contract.host import StateStatus as StateStatus
 lazy from cronstable.plugin.contract.lease_store import ClaimLog as ClaimLog
 lazy from cronstable.plugin.contract.lease_store import Claims as Claims

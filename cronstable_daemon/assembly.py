@@ -172,11 +172,13 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.outbox.stop,
             parts.slot_manager.stop,
             parts.process_adopter.leave_all,
+            parts.predecessor_runs.leave_all,
             parts.durable_runs.leave_all,
             parts.lost_runs.leave_all,
             *added.on_stop,
         ],
         stop_steps=[parts.stop_recorder.begin, *added.stop_steps],
+        handover_steps=_list_handover_steps(parts, added),
         leave_steps=added.leave_steps,
         flush_steps=_list_flush_steps(parts, added),
     )
@@ -240,6 +242,23 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
     ]
 
 
+def _list_handover_steps(parts: Components, added: Phases) -> list[Step]:
+    """Return the steps before the next daemon may read a local store."""
+    return [
+        parts.stored_waits.flush,
+        # A retry can be offered only after a background task has stored it.
+        parts.background_tasks.finish,
+        parts.retry_leaving.offer_to_any_name,
+        parts.stop_recorder.abandon_backlog,
+        *added.handover_steps,
+        # The snapshot says that each time up to the stop has a listed run or a row, so those come first.
+        parts.run_lists.write,
+        parts.state_client.flush,
+        parts.scheduler.finish,
+        parts.state_client.flush,
+    ]
+
+
 def _list_flush_steps(parts: Components, added: Phases) -> list[Step]:
     """Return the steps after the last run has ended."""
     return [
@@ -257,7 +276,7 @@ def _list_flush_steps(parts: Components, added: Phases) -> list[Step]:
         parts.result_reporter.finish,
         parts.background_tasks.finish,
         parts.run_lists.finish,
-        parts.scheduler.finish,
+        parts.handover.finish,
         parts.last_leader.finish,
         parts.counter_store.finish,
         parts.last_failure_store.finish,

@@ -291,6 +291,23 @@ class _NodeFiles(dict):
         return None
 
 
+class _NoLock:
+    """An ``InstanceLock`` without names, so that a test can start two daemons on one machine."""
+
+    awaited = None
+
+    def stop(self):
+        pass
+
+    async def follow(self, config):
+        pass
+
+    hand_over = follow
+
+    async def is_finishing(self, token):
+        return False
+
+
 class _Threads(InlineThreads):
     def __init__(self, node):
         super().__init__(node.clock)
@@ -376,6 +393,7 @@ class Node:
         self.events, self.log_records, self.console = [], [], bytearray()
         self._scope, self._frozen = anyio.CancelScope(), None
         self.threads = _Threads(self)
+        self.lock = self.make_instance_lock()
         first = self.load()
         assert first.config is not None, first.findings
         self.daemon = assemble(first, first.config, self.make_dependencies())
@@ -404,7 +422,7 @@ class Node:
             reaper=_Reaper(frozenset, self.clock),
             stdout=Mock(congested=False, write=self.console.extend),
             is_log_json=False,
-            instance_lock=None,
+            instance_lock=self.lock,
             refusal_record=RefusalRecord([]),
             streams=self.streams,
             supervisor=None,
@@ -495,6 +513,9 @@ class Node:
         capabilities = frozenset({Capability.OCCURRENCE_CLAIMS} if self.fleet.election == "claims" else ())
         return LeaseBackend(WatchedLeaseStore(self, timing), context, host, timing=timing, capabilities=capabilities)
 
+    def make_instance_lock(self):
+        return _NoLock()
+
     def make_node_lock(self, name):
         """Offer no node lock, so that a restart after a crash waits for the ttl."""
 
@@ -534,7 +555,7 @@ class Node:
     async def request(self, method, url, **_):
         if not self.is_dead:
             self.fleet.requests.append(url)
-        return Mock(status=200)
+        return Mock(status=200, headers={})
 
     # -- processes
 

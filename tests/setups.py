@@ -1,7 +1,15 @@
 """The set-ups that the manual offers, as fleets on virtual time. ``README.md`` shows how a story uses them."""
 
+import logging
+import signal
+from functools import partial
+from unittest.mock import Mock
+
 from cronstable.api import StoreUnavailable
+from cronstable.system.directory_names import DirectoryNames
 from cronstable.testing.clock import until
+from cronstable_daemon.lifecycle.identity import list_daemon_names
+from cronstable_daemon.lifecycle.instance_lock import InstanceLock
 from tests.daemons import DUE, Fleet, Node
 from tests.gossip import Gossip
 from tests.virtual_servers import Database, EtcdServer
@@ -152,6 +160,65 @@ class Containers(Guide):
     async def start(self, name="a", **keys):
         replica = name.partition("-")[0]
         return await super().start(f"{replica}-{len(self.nodes) + 1}", **keys)
+
+
+class VolumeNode(Node):
+    """A container that sees only its own processes. Its locks are real, on the fleet's directory."""
+
+    def make_instance_lock(self):
+        self._names = DirectoryNames(), DirectoryNames()
+        return InstanceLock(
+            list_names=partial(list_daemon_names, path="/etc/cronstable.d", hostname=self.name, environ={}),
+            read_environ=Mock(),
+            machine=Mock(take=lambda name: None),
+            directory=self._names[0],
+            own_name=self._names[1],
+            owner_file=Mock(),
+            service_uid=None,
+            is_typed=False,
+            threads=self.threads,
+            clock=self.clock,
+            log=logging.getLogger(self.name),
+        )
+
+    async def run(self):
+        try:
+            assert await self.lock.acquire(self.load().config) is None
+            await super().run()
+        finally:
+            self._release_names()
+
+    def kill(self, *, with_jobs=True):
+        self.pause()
+        self.is_dead = True
+        for process in list(self.fleet.processes.values()):
+            if process.machine is self:
+                process.end(signal.SIGKILL)
+        self._release_names()
+
+    def _release_names(self):
+        for names in self._names:
+            names.release()
+
+    def identify(self, pid):
+        return "start" if pid == self.pid or self._find_process(pid) else None
+
+    def _find_process(self, pid):
+        process = self.fleet.processes.get(pid)
+        return process if process is not None and process.machine is self else None
+
+
+class OneContainer(OneMachine):
+    """Daemons without an election, whose one local store is on a volume. The second stands by for the first."""
+
+    node_class = VolumeNode
+
+    def get_contents(self, node="a"):
+        return super().get_contents("volume")
+
+    def _find_leader(self):
+        snapshots = ((node, node.snapshot()) for node in self.running_nodes)
+        return next((node for node, snapshot in snapshots if snapshot.ready and not snapshot.stopping), None)
 
 
 WITH_SERVERS = (Guide, Etcd, Split, Containers)

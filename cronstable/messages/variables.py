@@ -70,6 +70,10 @@ _STOPPED_JOB_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
 """The texts of an event with ``stops_jobs``."""
 _CONFIG_TEXTS: Final[Mapping[str, tuple[str, str]]] = {
     ReloadCause.NOT_STARTED: ("node {node} does not start", "Node {node} does not start, and runs no job:\n{detail}"),
+    ReloadCause.STANDING_BY: (
+        "node {node} still stands by",
+        "Node {node} has stood by for 15 minutes, and runs no job:\n{detail}",
+    ),
     ReloadCause.PARTLY_USABLE: (
         "node {node} can use only a part of its configuration",
         "Node {node} can use only a part of its configuration. The other jobs run.\n{detail}",

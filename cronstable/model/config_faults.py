@@ -17,6 +17,7 @@ class ReloadCause(StrEnum):
     """What the errors have cost, if that is not just a failed reload. It is the ``cause`` of a ``HealthChange``."""
 
     NOT_STARTED = "not-started"
+    STANDING_BY = "standing-by"
     PARTLY_USABLE = "partly-usable"
     ALSO_IN_CRON = "also-in-cron"
     CRONTAB_CHANGED = "crontab-changed"
@@ -24,6 +25,7 @@ class ReloadCause(StrEnum):
 
 BEGINNINGS: Final[Mapping[str, str]] = {
     ReloadCause.NOT_STARTED: "the daemon does not start: ",
+    ReloadCause.STANDING_BY: "the daemon still stands by after 15 minutes: ",
     ReloadCause.PARTLY_USABLE: "only a part of the configuration can be used: ",
     ReloadCause.ALSO_IN_CRON: "cron runs imported jobs too: ",
     ReloadCause.CRONTAB_CHANGED: "a moved crontab has changed: ",

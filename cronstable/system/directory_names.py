@@ -8,7 +8,7 @@ import fcntl
 import hashlib
 import os
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -19,44 +19,67 @@ _FLOCK: Final = struct.Struct("hhqqi4x")
 
 
 class DirectoryNames:
-    """The names that this process holds in one directory."""
+    """The names that this process holds in one directory.
 
-    def __init__(self) -> None:
+    A process that has found the directory missing holds its names in a parent. Without ``trusts_parents``, those do
+    not count once the directory exists, because every user can lock a parent such as ``/var``.
+    """
+
+    def __init__(self, *, trusts_parents: bool = True) -> None:
+        self._trusts_parents = trusts_parents
         self._descriptors: list[int] = []  # At most one. Two threads can pop from a list without closing it twice.
         self._taken: object = None
 
-    def take(self, directory: str, names: Sequence[str]) -> bool:
-        """Take only these names, or return False if another process has one. Blocks, and raises ``OSError``.
+    def take(self, directory: str, names: Sequence[str]) -> str | None:
+        """Hold only these names. Return one that another process holds too, or None. Blocks, and raises ``OSError``.
 
         While the directory is missing, they are taken in its nearest parent. A later call moves them.
         """
-        # An open directory would keep a share from being unmounted.
-        if not hasattr(fcntl, "F_OFD_SETLK") or Mounts().find_share(directory) is not None:
+        if not (places := self._list_places(directory)):
             self.release()
-            return True
+            return None
+        nearest, *parents = places
         path = Path(directory)
-        nearest, *parents = filter(os.path.isdir, (path, *path.parents))
         status = nearest.stat()
         wanted = (path, names, status.st_dev, status.st_ino)
         if wanted == self._taken:
-            return True
-        self.release()
+            return None
         descriptor = os.open(nearest, os.O_RDONLY | os.O_DIRECTORY)
-        self._descriptors.append(descriptor)
-        offsets = _list_offsets(path.relative_to(nearest), names)
-        for offset in offsets:
-            fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, offset, 1, 0))
-        if _has_other_lock(descriptor, offsets) or any(_is_taken_in(parent, path, names) for parent in parents):
+        offsets = _map_offsets(path.relative_to(nearest), names)
+        try:
+            for offset in offsets:
+                fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, offset, 1, 0))
+        finally:
+            # The old locks go only now. A process that waits for a name would otherwise get it in between.
             self.release()
-            return False
-        self._taken = wanted
-        return True
+            self._descriptors.append(descriptor)
+        shared = _find_locked(descriptor, offsets) or _find_in(parents, path, names)
+        if shared is None:
+            self._taken = wanted
+        return shared
+
+    def find(self, directory: str, names: Sequence[str]) -> str | None:
+        """Return one of the names that some process holds, or None. Takes none. Blocks, and raises ``OSError``."""
+        return _find_in(self._list_places(directory), Path(directory), names)
+
+    def _list_places(self, directory: str) -> list[Path]:
+        """Return the existing ones of the directory and its parents, innermost first. A share has none."""
+        # An open directory would keep a share from being unmounted.
+        if not hasattr(fcntl, "F_OFD_SETLK") or Mounts().find_share(directory) is not None:
+            return []
+        path = Path(directory)
+        places = list(filter(os.path.isdir, (path, *path.parents)))
+        return places if self._trusts_parents else places[:1]
 
     def release(self) -> None:
         """Free the names. This does not block."""
         self._taken = None
         with suppress(IndexError):
-            os.close(self._descriptors.pop())
+            descriptor = self._descriptors.pop()
+            # Closing is not enough while a job's new process still has a copy of the descriptor.
+            with suppress(OSError):
+                fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_UNLCK, os.SEEK_SET, 0, 0, 0))
+            os.close(descriptor)
 
 
 def has_taken_names(directory: Path) -> bool:
@@ -64,31 +87,38 @@ def has_taken_names(directory: Path) -> bool:
     with suppress(OSError, AttributeError):  # Only Linux has these locks.
         descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            return _has_other_lock(descriptor, [0], length=0)
+            return _has_other_lock(descriptor, 0, length=0)
         finally:
             os.close(descriptor)
     return False
 
 
-def _list_offsets(below: Path, names: Sequence[str]) -> list[int]:
-    return [int.from_bytes(hashlib.sha256(bytes(below / name)).digest()[:7]) for name in names]
+def _map_offsets(below: Path, names: Sequence[str]) -> dict[int, str]:
+    return {int.from_bytes(hashlib.sha256(bytes(below / name)).digest()[:7]): name for name in names}
 
 
-def _has_other_lock(descriptor: int, offsets: Sequence[int], length: int = 1) -> bool:
+def _has_other_lock(descriptor: int, offset: int, length: int = 1) -> bool:
     """A ``length`` of 0 covers all later offsets."""
-    for offset in offsets:
-        answer = fcntl.fcntl(descriptor, fcntl.F_OFD_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, offset, length, 0))
-        if _FLOCK.unpack(answer)[0] != fcntl.F_UNLCK:
-            return True
-    return False
+    answer = fcntl.fcntl(descriptor, fcntl.F_OFD_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, offset, length, 0))
+    return bool(_FLOCK.unpack(answer)[0] != fcntl.F_UNLCK)
 
 
-def _is_taken_in(parent: Path, path: Path, names: Sequence[str]) -> bool:
-    try:
-        descriptor = os.open(parent, os.O_RDONLY | os.O_DIRECTORY)
-    except PermissionError:
-        return False
-    try:
-        return _has_other_lock(descriptor, _list_offsets(path.relative_to(parent), names))
-    finally:
-        os.close(descriptor)
+def _find_locked(descriptor: int, offsets: Mapping[int, str]) -> str | None:
+    for offset, name in offsets.items():
+        if _has_other_lock(descriptor, offset):
+            return name
+    return None
+
+
+def _find_in(places: Sequence[Path], path: Path, names: Sequence[str]) -> str | None:
+    for place in places:
+        try:
+            descriptor = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
+        except PermissionError:
+            continue
+        try:
+            if name := _find_locked(descriptor, _map_offsets(path.relative_to(place), names)):
+                return name
+        finally:
+            os.close(descriptor)
+    return None

@@ -1,16 +1,18 @@
 """Gives each daemon without ``state`` a deployment of its own in the default store, and finds it for commands.
 
 Several daemons can share a state directory. In one deployment, each would take the other's jobs for removed ones. So
-each deployment has an owner file, which describes the configuration that uses it. A running daemon locks that file.
-``lifecycle/README.md`` has the limits.
+each deployment has an owner file, which describes the configuration that uses it. The daemon locks that file until
+it hands over. ``lifecycle/README.md`` has the limits.
 """
 
 import fcntl
 import logging
 import os
+import socket
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from itertools import count
+from operator import itemgetter
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -19,11 +21,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.config.model import Config, LoadResult, StateConfig
-from cronstable.system.directory_names import has_taken_names
+from cronstable.model.crontab_lines import is_named_by_line
+from cronstable.system.directory_names import DirectoryNames, has_taken_names
 from cronstable.system.node_files import locate_default_store, open_in_place, try_lock
-from cronstable_daemon.lifecycle.identity import hash_variables
+from cronstable_daemon.lifecycle.identity import DEFAULT_DEPLOYMENT, hash_variables, name_jobs_in_store
 
-FIRST_DEPLOYMENT: Final = "default"
+FIRST_DEPLOYMENT: Final = DEFAULT_DEPLOYMENT
 """A written ``state`` has this deployment too, so it continues the data."""
 _SUFFIX: Final = ".owner"
 
@@ -45,22 +48,41 @@ class Owner(Struct, frozen=True):
         return cls(path, frozenset(ascii(job.name) for job in config.jobs), hash_variables(config, environ))
 
     def resembles(self, other: Owner) -> bool:
-        """Return True if both have the same path, and share most of their jobs."""
-        return self.path == other.path and 2 * len(self.jobs & other.jobs) > len(self.jobs | other.jobs)
+        """Return True if at least half the jobs of one of them are the other's too."""
+        shared = len(self.jobs & other.jobs)
+        return shared > 0 and 2 * shared >= min(len(self.jobs), len(other.jobs))
 
 
 def rank_deployments(owners: Mapping[str, Owner], own: Owner) -> list[str]:
-    """Return the deployments that a configuration may have used before an edit or a move, the likeliest first."""
-    has_tenants = sum(map(own.resembles, owners.values())) > 1
+    """Return the deployments that a configuration may have used before an edit or a move, the likeliest first.
+
+    In a tie, the order of ``owners`` decides.
+    """
     scores = {}
     for name, owner in owners.items():
-        is_same_path, shared_jobs = owner.path == own.path, len(owner.jobs & own.jobs)
+        is_same_path = owner.path == own.path
         has_same_variables = owner.variables == own.variables
-        is_other_tenant = has_tenants and not has_same_variables
+        shared_jobs = len(owner.jobs & own.jobs)
+        # Tenants get an edit one after the other, so another's jobs can be nearer than a tenant's own former ones.
+        is_same_tenant = (is_same_path, has_same_variables) if own.resembles(owner) else (False, False)
         is_unknown = not owner.path
-        if is_unknown or ((is_same_path or shared_jobs) and not is_other_tenant):
-            scores[name] = (is_same_path, shared_jobs, has_same_variables, owner.jobs == own.jobs)
+        if is_unknown or is_same_path or shared_jobs:
+            scores[name] = (owner == own, is_same_tenant, shared_jobs, is_same_path, owner.jobs == own.jobs)
     return sorted(scores, key=scores.__getitem__, reverse=True)
+
+
+def is_successor(config: Config, own: Owner, owner: Owner) -> bool:
+    """Return True if a configuration is the next release of a running daemon's, and not that of another service."""
+    if own == owner:
+        return True
+    for job in config.jobs:
+        # Unrelated services often have the same helper for manual starts, or a line with the same number.
+        is_telling = job.options.enabled and not job.schedule.manual
+        if is_named_by_line(job) and own.path != owner.path:
+            continue
+        if ascii(job.name) in owner.jobs and (is_telling or own.jobs == owner.jobs):
+            return own.resembles(owner)
+    return False
 
 
 def _list_candidates(owners: Mapping[str, Owner], own: Owner, *, skips_first: bool) -> Iterator[str]:
@@ -74,14 +96,20 @@ def _list_candidates(owners: Mapping[str, Owner], own: Owner, *, skips_first: bo
 
 
 def read_owners(state: StateConfig) -> dict[str, Owner]:
-    """Return the owner of each deployment. A file that cannot be read gives an empty one."""
-    owners = {}
-    for file in sorted(_get_directory(state).glob(f"*{_SUFFIX}")):
-        try:
-            owners[file.stem] = msgspec.json.decode(file.read_bytes(), type=Owner)
-        except OSError, msgspec.DecodeError:
-            owners[file.stem] = Owner()
-    return owners
+    """Return the owner of each deployment: those in use first, and then the last used first.
+
+    A file that cannot be read gives an empty owner.
+    """
+    found = []
+    for path in sorted(_get_directory(state).glob(f"*{_SUFFIX}")):
+        owner, use = Owner(), (False, 0.0)
+        with suppress(OSError, msgspec.DecodeError), open(path, "rb") as file:
+            is_in_use = not try_lock(file, fcntl.LOCK_EX)
+            use = (is_in_use, os.fstat(file.fileno()).st_mtime)
+            owner = msgspec.json.decode(file.read(), type=Owner)
+        found.append((use, path.stem, owner))
+    found.sort(key=itemgetter(0), reverse=True)
+    return {name: owner for _, name, owner in found}
 
 
 def select_deployment(state: StateConfig, name: str) -> StateConfig:
@@ -96,8 +124,23 @@ def _get_directory(state: StateConfig) -> Path:
     return Path(str(state.section["path"]))
 
 
+@contextmanager
+def _take_turn(directory: Path) -> Iterator[None]:
+    """Let one daemon at a time choose. Two that start together would otherwise both find the directory empty."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        with suppress(OSError):  # A share may have no locks for directories.
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
 class DefaultStore:
-    """The default store of one daemon. Its methods block. The deployment stays the same until the daemon exits."""
+    """The default store of one daemon. Its methods block. The deployment stays the same until the daemon exits.
+
+    This is an ``OwnerFile``. Only the daemon that has locked the file writes it, so a standby leaves no trace.
+    """
 
     def __init__(self, config_path: str, environ: Mapping[str, str], log: logging.Logger) -> None:
         self._config_path = config_path
@@ -105,7 +148,9 @@ class DefaultStore:
         self._log = log
         self._deployment: str | None = None
         self._file: BinaryIO | None = None  # the owner file, which holds the lock
+        self._is_locked = False
         self._recorded: Owner | None = None
+        self._own: Owner | None = None  # what the file is to say, or None with a written `state`
         self._is_given_up = False
         self._has_had_section = False  # A reload may remove a written `state`.
 
@@ -126,29 +171,44 @@ class DefaultStore:
             return result
         if not config.state.is_default:
             self._has_had_section = True
+            self._own = None
             return result
         own = Owner.of(config, self._config_path, self._environ)
         if self._deployment is None:
-            self._deployment = self._choose(config.state, own)
+            self._deployment = self._choose(config, config.state, own)
         if self._deployment is None:
             return read()  # This load says which keys lack the store.
-        is_incomplete = config.lacks_jobs and self._recorded is not None
-        if not is_incomplete:
-            self._record(own)
+        self._update(config, own)
         return replace(result, config=replace(config, state=select_deployment(config.state, self._deployment)))
 
-    def _choose(self, state: StateConfig, own: Owner) -> str | None:
+    def take(self) -> bool:
+        if self._file is None or self._own is None or self._is_locked:
+            return True
+        if try_lock(self._file, fcntl.LOCK_EX):
+            self._is_locked = True
+            self._record()
+            return True
+        # A daemon of release 3.0 has a shared lock until it exits, and no names in the directory.
+        has_shared_lock = try_lock(self._file, fcntl.LOCK_SH)
+        try_lock(self._file, fcntl.LOCK_UN)
+        return not has_shared_lock
+
+    def release(self) -> None:
+        if self._file is not None:
+            self._is_locked = False
+            try_lock(self._file, fcntl.LOCK_UN)
+
+    def _choose(self, config: Config, state: StateConfig, own: Owner) -> str | None:
         """Return the deployment, or None if the daemon must do without the store."""
         directory = _get_directory(state)
         name = FIRST_DEPLOYMENT
         try:
             directory.mkdir(0o700, parents=True, exist_ok=True)
-            owners = read_owners(state)
-            # A daemon with a written `state` has no owner file, but holds names against a second daemon.
-            has_neighbour = not self._has_had_section and has_taken_names(directory)
-            for name in _list_candidates(owners, own, skips_first=has_neighbour):
-                if self._take(directory / f"{name}{_SUFFIX}", owners.get(name), own):
-                    break
+            with _take_turn(directory):
+                owners = read_owners(state)
+                for name in _list_candidates(owners, own, skips_first=self._has_neighbour(config, directory)):
+                    if self._open(directory / f"{name}{_SUFFIX}", config, own, owners.get(name, Owner())):
+                        break
         except OSError as error:
             # A store with data has a fault, which it reports itself until somebody mends it.
             if not os.path.isdir(directory / name):
@@ -156,27 +216,41 @@ class DefaultStore:
                 return None
         return name
 
-    def _take(self, path: Path, owner: Owner | None, own: Owner) -> bool:
-        """Lock an owner file. Return False if its deployment is in use by a daemon that this one does not replace."""
+    def _has_neighbour(self, config: Config, directory: Path) -> bool:
+        """Return True if a daemon with other jobs uses the directory. A written ``state`` leaves no owner file."""
+        if self._has_had_section or not has_taken_names(directory):
+            return False
+        own_names = name_jobs_in_store(config, config.name_node(socket.gethostname()))
+        return DirectoryNames().find(str(directory), list(own_names)) is None
+
+    def _open(self, path: Path, config: Config, own: Owner, owner: Owner) -> bool:
+        """Open an owner file. Return False if its deployment is in use by a daemon that this one does not replace."""
         file = open(path, "wb", buffering=0, opener=open_in_place)  # noqa: SIM115 - holds the lock
-        # A new container may start before the old one has stopped.
-        is_replacement = owner is not None and own.resembles(owner) and own.variables == owner.variables
-        if not (try_lock(file, fcntl.LOCK_EX) or is_replacement):
+        self._is_locked = try_lock(file, fcntl.LOCK_EX)
+        if not (self._is_locked or is_successor(config, own, owner)):
             file.close()
             return False
-        try_lock(file, fcntl.LOCK_SH)
-        self._file, self._recorded = file, owner
+        self._file = file
+        self._own = owner if owner.path else None
+        self._update(config, own)
         return True
 
-    def _record(self, own: Owner) -> None:
-        if self._file is None or own == self._recorded:
+    def _update(self, config: Config, own: Owner) -> None:
+        is_incomplete = config.lacks_jobs and self._own is not None
+        if not is_incomplete:
+            self._own = own
+        self._record()
+
+    def _record(self) -> None:
+        """Write the file if it has changed, and once in any case, because its time shows the last use."""
+        if self._file is None or not self._is_locked or self._own == self._recorded:
             return
         with suppress(OSError):  # The store reports a full disk, and the next load tries again.
             self._file.seek(0)
-            self._file.write(msgspec.json.encode(own))
+            self._file.write(msgspec.json.encode(self._own))
             self._file.truncate()
             os.fsync(self._file.fileno())
-            self._recorded = own
+            self._recorded = self._own
 
     def _give_up(self, cause: str) -> None:
         self._is_given_up = True

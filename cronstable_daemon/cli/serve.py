@@ -50,7 +50,7 @@ from cronstable_daemon.cli.loading import create_loader, load_and_record_host, l
 from cronstable_daemon.cli.refusal import print_refusal
 from cronstable_daemon.lifecycle.dependencies import Dependencies, Supervisor
 from cronstable_daemon.lifecycle.host import Seams
-from cronstable_daemon.lifecycle.identity import list_daemon_names
+from cronstable_daemon.lifecycle.identity import DaemonNames, list_daemon_names
 from cronstable_daemon.lifecycle.instance_lock import InstanceLock
 from cronstable_daemon.lifecycle.json_log import JsonFormatter, format_json_message
 from cronstable_daemon.lifecycle.plugin_imports import PluginImporter
@@ -119,9 +119,14 @@ def _print_refused_config(result: LoadResult, options: DaemonOptions) -> None:
         print(format_json_message(text, level, finding=finding_to_json(finding)), file=sys.stderr)
 
 
+def _is_typed() -> bool:
+    """Return True if a person has typed the command, and sees its output. Process 1 belongs to a container."""
+    return os.isatty(0) and os.isatty(2) and os.getpid() != 1
+
+
 def _tell_of_refusal(path: str, errors: str, files: Sequence[str], plugins: Plugins, log: logging.Logger) -> None:
-    """Send a message, unless a person has typed the command and sees the errors. Process 1 belongs to a container."""
-    if os.isatty(0) and os.isatty(2) and os.getpid() != 1:
+    """Send a message, unless a person sees the errors."""
+    if _is_typed():
         return
 
     tell_of_refusal(path, errors, files, plugins, log)
@@ -149,11 +154,15 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
     clock, threads = SystemClock(), ThreadLanes()
     scanner = create_scanner(threads, clock)
     spawner = PosixSpawner(scanner)
+    list_names = partial(list_daemon_names, path=options.path, hostname=socket.gethostname(), environ=os.environ)
     lock = InstanceLock(
-        list_names=partial(list_daemon_names, path=options.path, hostname=socket.gethostname(), environ=os.environ),
+        list_names=list_names if sys.platform == "linux" else lambda config: DaemonNames(()),
         read_environ=ProcSource().read_environ,
         machine=MachineNames(),
-        directory=DirectoryNames(),
+        directory=DirectoryNames(trusts_parents=supervisor is None),
+        own_name=DirectoryNames(),
+        owner_file=store,
+        is_typed=_is_typed(),
         service_uid=None if supervisor is None else os.geteuid(),
         threads=threads,
         clock=clock,
@@ -191,7 +200,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
         environ=dict(os.environ),
         pid=os.getpid(),
         supervisor=supervisor,
-        instance_lock=lock if sys.platform == "linux" else None,
+        instance_lock=lock,
         refusal_record=RefusalRecord.locate(os.environ, options.path),
         plugin_importer=PluginImporter(threads, log),
     )
@@ -244,7 +253,7 @@ def _tune_garbage_collector() -> None:
 
 
 async def _run(first: LoadResult, config: Config, deps: Dependencies) -> int:
-    if deps.instance_lock is not None and (refusal := await deps.instance_lock.acquire(config)):
+    if refusal := await deps.instance_lock.acquire(config):
         print_refusal(refusal, as_json=deps.is_log_json)
         return 1
     code = await assemble(first, config, deps).run()

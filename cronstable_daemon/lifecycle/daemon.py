@@ -57,7 +57,6 @@ class Daemon:
         self._drain_wait = anyio.CancelScope()
         self._ready = False
         self._user_jobs = UserJobIndex()
-        self._state.configure(self._loaded.config.state)
 
     async def run(self) -> int:
         """Serve until a stop is requested, and return the exit code."""
@@ -66,30 +65,8 @@ class Daemon:
             services.start_soon(self._deps.reaper.run_where_needed)
             if self._deps.supervisor is not None:
                 services.start_soon(self._deps.supervisor.run, self._describe)
-            # The observers come first, because a service loop may find an interrupted run.
-            await self._parts.plugin_observers.start()
-            await self._parts.log_stores.reconcile()
-            async with self._parts.run_tasks as runs:
-                # The runs' task group must be open first, because a service loop may adopt a run at once.
-                for loop in self._phases.service_loops:
-                    services.start_soon(loop)
-                await self._services.reconcile(self._loaded.config.settings)
-                async with anyio.create_task_group() as handover:
-                    # Runs drain while the election stops, so a hung store does not use up their shutdown time.
-                    async with anyio.create_task_group() as drain:
-                        async with anyio.create_task_group() as election:
-                            self._cluster.bind(election)
-                            await self._schedule(election)
-                            drain.start_soon(self._drain, runs.cancel_scope)
-                            await _run_steps(self._phases.stop_steps)
-                            await self._prepare_release()
-                            await _run_steps(self._phases.leave_steps)
-                            await self._cluster.stop("the daemon is stopping")
-                            election.cancel_scope.cancel()
-                        handover.start_soon(self._claims_driver.drain)
-                    handover.cancel_scope.cancel()
-                await self._claims_driver.publish()
-            await self._flush()
+            if await self._stand_by():
+                await self._serve(services)
             services.cancel_scope.cancel()
         if not self._loaded.stopping:
             # A task that ends in a stray cancellation cancels its group without an error.
@@ -97,6 +74,51 @@ class Daemon:
             return 1
         self._log.info("stopped")
         return 0
+
+    async def _stand_by(self) -> bool:
+        """Wait for the daemon that runs the jobs, if there is one. Return False if a stop ends the wait.
+
+        Only the services run meanwhile. The state store stays closed, so the takeover finds it as a restart would.
+        """
+        if not self._parts.standby_wait.is_waiting:
+            return True
+        await self._services.reconcile(self._loaded.config.settings)
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._cancel_when_stopped, tasks.cancel_scope)
+            tasks.start_soon(self._reload_in_standby)
+            await self._parts.standby_wait.wait()
+            tasks.cancel_scope.cancel()
+        return not self._loaded.stopping
+
+    async def _serve(self, services: TaskGroup) -> None:
+        """Run the jobs until a stop is requested, and then finish their runs."""
+        self._state.configure(self._loaded.config.state)
+        # The observers come first, because a service loop may find an interrupted run.
+        await self._parts.plugin_observers.start()
+        await self._parts.log_stores.reconcile()
+        async with self._parts.run_tasks as runs:
+            # The runs' task group must be open first, because a service loop may adopt a run at once.
+            for loop in self._phases.service_loops:
+                services.start_soon(loop)
+            await self._services.reconcile(self._loaded.config.settings)
+            async with anyio.create_task_group() as handover:
+                # Runs drain while the election stops, so a hung store does not use up their shutdown time.
+                async with anyio.create_task_group() as drain:
+                    async with anyio.create_task_group() as election:
+                        self._cluster.bind(election)
+                        await self._schedule(election)
+                        drain.start_soon(self._drain, runs.cancel_scope)
+                        await _run_steps(self._phases.stop_steps)
+                        await self._parts.handover.begin(self._phases.handover_steps)
+                        await self._prepare_release()
+                        await _run_steps(self._phases.leave_steps)
+                        await self._cluster.stop("the daemon is stopping")
+                        election.cancel_scope.cancel()
+                    handover.start_soon(self._claims_driver.drain)
+                    handover.start_soon(self._parts.handover.serve_successor)
+                handover.cancel_scope.cancel()
+            await self._claims_driver.publish()
+        await self._flush()
 
     async def _schedule(self, election: TaskGroup) -> None:
         """Start the election, then schedule jobs until a stop is requested."""
@@ -157,8 +179,7 @@ class Daemon:
         self._log.info("stopping: no new runs, %d to finish", self._active.count)
         self._stop_asked_at = self._clock.now().boot
         self._loaded.stopping = True
-        if self._deps.instance_lock is not None:
-            self._deps.instance_lock.release()
+        self._deps.instance_lock.stop()
         self._announce("stopping")
         for stop in self._phases.on_stop:
             stop()
@@ -232,8 +253,21 @@ class Daemon:
                 if not self._reloader.health.ok:
                     self._emit_reloaded()
                 await self._retry_failed_starts()
-            if self._deps.instance_lock is not None:
-                await self._deps.instance_lock.follow(self._loaded.config)
+            await self._deps.instance_lock.follow(self._loaded.config)
+
+    async def _reload_in_standby(self) -> None:
+        """Follow the files, so that the daemon takes over with the present ones. An edit can also end the wait."""
+        await self._reloader.prime()
+        while True:
+            self._announce("ready")  # A service manager may stop the old daemon only then.
+            result = await self._reloader.wait_and_check()
+            if result is not None and (config := result.config) is not None:
+                self._loaded.set_config(config)
+                self._reloader.report_faults(config)
+                self._deps.configure_logging(config.logging)
+                # A takeover must not leave a service half started.
+                with anyio.CancelScope(shield=True):
+                    await self._services.reconcile(config.settings)
 
     async def _apply(self, result: LoadResult, config: Config) -> None:
         """Apply a new configuration. The cluster section comes before the jobs, so none runs without its election."""
@@ -290,6 +324,8 @@ class Daemon:
         running = f"{self._active.count} running"
         if self._loaded.stopping:
             return f"stopping, {running}"
+        if self._parts.standby_wait.is_waiting:
+            return "standing by for another daemon"
         facts = [format_count(len(self._parts.gate.jobs), "job"), running]
         if self._cluster.elects:
             facts.append(self._describe_role())
@@ -358,6 +394,7 @@ class Daemon:
             resources=self._active.get_usage(),
             queued=self._active.queued | (frozenset() if has_left else parts.admission_controller.queued),
             ready=self._ready,
+            standby=None if self._ready else parts.standby_wait.describe(),
             stopping=self._loaded.stopping,
             state=self._state.status(),
             slots=parts.slot_manager.view(),

@@ -63,8 +63,8 @@ class Dependencies(Struct, frozen=True, kw_only=True):
     """How long a shutdown waits for runs before it ends them. None waits without limit."""
     supervisor: Supervisor | None
     """None if no service manager expects messages."""
-    instance_lock: InstanceLock | None
-    """The lock that the daemon has acquired, or None if it needs none."""
+    instance_lock: InstanceLock
+    """The daemon has acquired it, or stands by for it."""
     refusal_record: RefusalRecord
     plugin_importer: PluginImporter | None = None
     """None if the ``make_`` functions do not use the factories of the plugins."""

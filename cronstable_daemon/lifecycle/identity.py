@@ -7,14 +7,18 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.config.model import ClusterConfig, Config, StateConfig
 from cronstable.model.crontab_lines import is_named_by_line
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, Json
 from cronstable.model.redaction import is_secret_variable
+from cronstable.plugin.contract.state_store import Topology
 from cronstable.system.connection import redact_urls
 
+DEFAULT_DEPLOYMENT: Final = "default"
+"""The deployment of a directory without ``deploymentId``. The default store begins with it too."""
 MAX_JOBS_ON_MACHINE: Final = 100
 """Each of these names takes a file descriptor."""
 MAX_JOBS_IN_DIRECTORY: Final = 1000
@@ -40,6 +44,7 @@ class DaemonNames(Struct, frozen=True):
 
     Another value for one of ``command_variables`` makes the holder of a name an independent daemon. These values may be
     secrets, so they are in no name. ``jobs`` has the job of each name that stands for a single one.
+    With ``can_stand_by``, the daemon waits for the holder of a name in the directory, and is not refused.
     """
 
     on_machine: Sequence[str]
@@ -47,6 +52,7 @@ class DaemonNames(Struct, frozen=True):
     in_directory: Sequence[str] = ()
     command_variables: Mapping[str, str] = {}
     jobs: Mapping[str, str] = {}
+    can_stand_by: bool = False
 
 
 def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapping[str, str]) -> DaemonNames:
@@ -56,6 +62,37 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
     Every user of the machine can list the names, so no secret goes into them.
     """
     node = config.name_node(hostname)
+    names = _list_names_of_node(config, node, path, environ)
+    directory = _locate_own_directory(config)
+    if directory is None:
+        return names
+    jobs = name_jobs_in_store(config, node)
+    in_directory = [*jobs, *names.in_directory]
+    return replace(
+        names, directory=directory, in_directory=in_directory, jobs={**names.jobs, **jobs}, can_stand_by=True
+    )
+
+
+def name_jobs_in_store(config: Config, node: str) -> dict[str, str]:
+    """Return the jobs that run here, by a name that each daemon of the store's deployment has for them."""
+    assert config.state is not None
+    deployment = config.state.section.get("deploymentId") or DEFAULT_DEPLOYMENT
+    by_key = _identify_jobs(config.jobs, node)
+    return {_make_name(deployment, key): by_key[key] for key in sorted(by_key)[:MAX_JOBS_IN_DIRECTORY]}
+
+
+def _locate_own_directory(config: Config) -> str | None:
+    """Return the directory of the state store, unless the configuration expects other daemons to use it too."""
+    if config.cluster is not None or config.state is None or config.state.backend.name == "memory":
+        return None
+    path = config.state.section.get("path")
+    if not isinstance(path, str) or config.state.section.get("topology") == Topology.SHARED:
+        return None
+    return os.path.realpath(path)
+
+
+def _list_names_of_node(config: Config, node: str, path: str, environ: Mapping[str, str]) -> DaemonNames:
+    """Return the names that only daemons with the same node name share."""
     store = _locate_store(config.state)
     # Containers on the host's network share its names, but a path means something else in each of them.
     root = os.stat("/")

@@ -23,6 +23,8 @@ class Phases(Struct, frozen=True, kw_only=True):
     """Calls at the beginning of a shutdown."""
     stop_steps: Sequence[Step] = ()
     """Steps after the scheduler has stopped, while this node may still hold claims and the lease."""
+    handover_steps: Sequence[Step] = ()
+    """Steps that store what the next daemon on a local store needs. The runs finish after them."""
     leave_steps: Sequence[Step] = ()
     """The last steps before this node leaves the election. It claims nothing any more."""
     flush_steps: Sequence[Step] = ()

@@ -96,6 +96,14 @@ class SlotView:
 
 
 @dataclass(frozen=True, slots=True)
+class Standby:
+    """The wait of a daemon for another that uses its local state store. ``reason`` is None once it takes over."""
+
+    reason: str | None
+    is_overdue: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class HostSnapshot:
     """The immutable state of the daemon at one instant. ``jobs`` is in configuration order.
 
@@ -203,6 +211,8 @@ class HostSnapshot:
     """The mute of each job that has one. It has the fields of a pause, but the job runs."""
     user_jobs: Mapping[str, tuple[str, ...]] = field(default_factory=lambda: MappingProxyType({}))
     """The jobs that were imported from each user's own crontab on this machine, by the user's name."""
+    standby: Standby | None = None
+    """Set while the daemon waits for another that runs its jobs, and until it is ``ready`` after that."""
 
 
 class Host(Protocol):

@@ -98,7 +98,7 @@ def _join_store_errors(conditions: Mapping[str, str]) -> Mapping[str, str]:
 def _rate(reason: str, summary: SummaryJson) -> str:
     if reason == "lead-warning" and summary["cluster"].get("never_leads"):
         return "note"  # The configuration asks for it.
-    if reason in ("stopping", "drained") or reason.endswith("-warning"):
+    if reason in ("stopping", "drained", "standby") or reason.endswith("-warning"):
         return "warning"
     return "error"
 

@@ -16,7 +16,16 @@ from cronstable_daemon.cli.schedule_tools import Length
 from cronstable_daemon.cli.terminal import sanitize
 
 POLL_INTERVAL: Final[Seconds] = 0.2
-_CAUSES: Final = ("backend", "peer-untrusted", "peer-unreachable", "node-unreachable", "conflict", "stdout", "stderr")
+_CAUSES: Final = (
+    "backend",
+    "peer-untrusted",
+    "peer-unreachable",
+    "node-unreachable",
+    "conflict",
+    "stdout",
+    "stderr",
+    "standby-overdue",
+)
 """The conditions that the command shows itself."""
 
 

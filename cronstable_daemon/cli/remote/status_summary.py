@@ -47,6 +47,8 @@ def _count_jobs(summary: SummaryJson, entries: Sequence[JobJson]) -> str:
 def format_summary(summary: SummaryJson, entries: Sequence[JobJson]) -> list[Cell]:
     listed = summary["troubles"] if "troubles" in summary else list_troubles(summary)
     troubles = {each["reason"]: _format_trouble(each) for each in listed}
+    if standby := troubles.pop("standby", None) or troubles.pop("standby-overdue", None):
+        return [standby, *troubles.values()]  # It has no jobs to count yet.
     lines = []
     if nodes := summary.get("nodes"):
         text = sanitize(format_nodes(nodes))

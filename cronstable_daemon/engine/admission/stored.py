@@ -137,11 +137,15 @@ class StoredWaits:
         """Take on a document from ``read_all``."""
         self._documents[document.wait.key] = document
 
-    async def finish(self) -> list[StoredWait]:
-        """Wait for the calls that are left at the stop. Return the waits that are not known to be stored."""
+    async def flush(self) -> None:
+        """Wait until the store is up to date, or has failed."""
         with anyio.move_on_after(FLUSH_TIMEOUT):
             while (self._changed or self._workers) and self._state.is_open:
                 await self._clock.sleep(FLUSH_INTERVAL)
+
+    async def finish(self) -> list[StoredWait]:
+        """Wait for the calls that are left at the stop. Return the waits that are not known to be stored."""
+        await self.flush()
         self._changed.clear()
         return [document.wait for document in self._documents.values() if document.version is None]
 

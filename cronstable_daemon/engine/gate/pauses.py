@@ -462,6 +462,11 @@ class PauseTracker:
                 continue
             await self._clock.sleep(POLL_INTERVAL if self._restored.is_set() else 1.0)
 
+    async def read_again(self) -> None:
+        """Read a local store again, because the daemon that has handed over to this one still takes commands."""
+        if self.is_restored:
+            await self._load(self._state.generation)
+
     async def _load(self, generation: int) -> int | None:
         """Apply the stored pauses. Return the number of unreadable streams, or None if the store did not answer."""
         known = await self._state.streams(self._streams.noun)

@@ -35,6 +35,7 @@ class ActiveRun(Struct, eq=False):
     queued: bool = False
     is_left: bool = False  # it goes on without this daemon
     is_adopted: bool = False
+    is_watched: bool = False  # another daemon still runs it, and records its end
     is_failed: bool = False  # its cancellation counts as a failure
     usage: Resources | None = None
     _is_finished: bool = False

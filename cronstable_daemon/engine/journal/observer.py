@@ -57,6 +57,9 @@ class RunObserver(Observer):
     def on_left(self, job: Job, key: RunKey) -> None:
         """Handle a durable run that this daemon has stopped following. It gets no record here."""
 
+    def on_watch_ended(self, job: Job) -> None:
+        """Handle the end of a run that a daemon was finishing after its handover to this one."""
+
     def on_retry_changed(self, job: str) -> None:
         """Handle a pending retry that this node has gained, moved or lost."""
 

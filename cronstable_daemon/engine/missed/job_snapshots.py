@@ -110,6 +110,7 @@ class JobSetSnapshots:
         self._common: JobSetSnapshot | None = None
         self._own: JobSetSnapshot | None = None
         self._written: object = None  # the content of the last queued snapshot
+        self._written_at: float | None = None
         self._read = anyio.Event()
         self._changed = EventWakeup()
         self._writes: Sequence[Write | None] = ()  # of the last snapshot
@@ -135,6 +136,14 @@ class JobSetSnapshots:
         for write in filter(None, writes):
             await write.over.wait()
         return all(write is not None and write.is_stored for write in writes)
+
+    async def is_replaced(self) -> bool:
+        """Return True if another daemon has stored the common snapshot after this one."""
+        is_own_stored = all(write is not None and write.is_stored for write in self._writes)
+        if not is_own_stored or (newest := await self._state.newest(COMMON_STREAM)) is None:
+            return False
+        stored = JobSetSnapshot.decode(newest.record)
+        return stored is not None and stored.at != self._written_at
 
     @property
     def has_election(self) -> bool:
@@ -398,6 +407,7 @@ class JobSetSnapshots:
         if content == self._written:
             return True
         record = snapshot.encode()
+        self._written_at = snapshot.at
         writes = self._writes = [
             self._state.write(WriteKind.MANIFEST, each, record, keep=SNAPSHOTS_KEPT) for each in self._list_streams()
         ]

@@ -19,6 +19,7 @@ from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.journal.observer import RunObserver
 from cronstable_daemon.engine.recovery.interruptions import InterruptionResolver
 from cronstable_daemon.engine.recovery.listed_runs import ListedRuns
+from cronstable_daemon.engine.recovery.predecessors import PredecessorRuns
 from cronstable_daemon.engine.recovery.repeats import RepeatStarter, RepeatState
 from cronstable_daemon.engine.recovery.rules.heartbeats import HeartbeatTracker
 from cronstable_daemon.engine.state.client import MAX_RETRY_DELAY, StateClient
@@ -26,6 +27,8 @@ from cronstable_daemon.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVA
 
 VIEW_INTERVAL: Final[Seconds] = 5.0
 """How often the cluster view, which is in memory, is checked for changes."""
+PREDECESSOR_INTERVAL: Final[Seconds] = 0.25
+"""How often the lists are read while a predecessor has runs. Each counts as active for that much longer."""
 RESCAN_AFTER: Final[Seconds] = 30.0
 """The shortest time between two scans that are caused by this node's own runs."""
 
@@ -62,6 +65,7 @@ class RunListWatch(RunObserver):
     _cluster: ClusterManager
     _lists: RunLists
     _listed: ListedRuns
+    _predecessors: PredecessorRuns
     _interruptions: InterruptionResolver
     _repeats: RepeatStarter
     _clock: Clock
@@ -103,6 +107,7 @@ class RunListWatch(RunObserver):
     async def restore(self) -> None:
         """Resolve the runs of this node's earlier daemons, so that survivors are known before the first start."""
         lists = await self._lists.read_others() or []
+        await self._predecessors.follow(lists)
         inherited = [stored for stored in lists if stored.is_inherited]
         durable = await self._offer_orphans(lists, inherited)
         for stored in inherited:
@@ -144,8 +149,12 @@ class RunListWatch(RunObserver):
             except Exception:  # noqa: BLE001 - the view comes from a plugin
                 self._log.exception("state: the check for interrupted runs failed")
                 await self._clock.sleep(RESCAN_AFTER)
-            idle = time_until_next_tick(VIEW_INTERVAL, self._clock.now())
-            await self._wake.wait(REFRESH_INTERVAL if self._watched else idle)
+            await self._wake.wait(self._choose_delay())
+
+    def _choose_delay(self) -> Seconds:
+        if self._predecessors.is_watching:
+            return PREDECESSOR_INTERVAL
+        return REFRESH_INTERVAL if self._watched else time_until_next_tick(VIEW_INTERVAL, self._clock.now())
 
     async def _step(self, generation: int) -> None:
         """Read the run lists if there is a reason to, and recover the runs of the daemons that are gone."""
@@ -167,6 +176,7 @@ class RunListWatch(RunObserver):
         else:
             # Runs that have started since are left out, so that the polling ends.
             self._watched = (self._watched & scan.live_runs) | scan.live_outbox
+        await self._predecessors.follow(scan.lists)
         await self._recover_all(scan)
         self._has_searched = self._has_searched or await self._interruptions.adopt_unlisted()
         self._scanned_at = self._clock.now().boot
@@ -186,7 +196,7 @@ class RunListWatch(RunObserver):
     @property
     def _has_work_left(self) -> bool:
         """True if something is watched or waits to be resolved, or if the search for processes is still to be done."""
-        return bool(self._watched or self._listed.gone) or not self._has_searched
+        return bool(self._watched or self._listed.gone) or self._predecessors.is_watching or not self._has_searched
 
     async def _scan(self) -> _ListScan | None:
         """Read the other daemons' lists, and find the dead ones. Return None if the store did not answer."""
@@ -203,7 +213,8 @@ class RunListWatch(RunObserver):
         live_runs: set[str] = set()
         live_outbox: set[str] = set()
         for stored in lists:
-            if stored.is_inherited or self._heartbeats.has_stopped(stored.name, stored.version, asked_at):
+            is_silent = self._heartbeats.has_stopped(stored.name, stored.version, asked_at)
+            if stored.is_inherited or (is_silent and not stored.is_finishing):
                 dead.append(stored)
             else:
                 live_runs.update(run.key.run_id for run in stored.runs)

@@ -126,12 +126,13 @@ class RetryManager(RunObserver):
 
     def on_adopted(self, job: Job, run: LiveRun) -> None:
         """Continue the retries of a remote run, unless a newer run has begun its own."""
-        if run.pid or run.was_lost:
+        active = self._active.find(job.name, run.key.run_id)
+        is_watched = active is not None and active.is_watched
+        if run.pid or run.was_lost or is_watched:
             return
         if (sequence := self._sequences.get(job.name)) is not None and self._is_newer(run.key, sequence):
             self._supersede(run.key, sequence)
         if self._sequences.get(job.name) is None:
-            active = self._active.find(job.name, run.key.run_id)
             self.on_admitted(job, run.key, None if active is None else active.first_run_id)
 
     def on_started(self, job: Job, run: LiveRun) -> None:

@@ -70,12 +70,14 @@ class Ending(Protocol):
 class Adoption(Struct, frozen=True):
     """A run that another daemon started, or that was lost.
 
-    ``follow`` waits for its end and returns its record, or None if the run already has a row.
+    ``follow`` waits for its end and returns its record, or None if the run already has a row. A run that
+    ``is_watched`` stays with the daemon that has started it.
     """
 
     request: RunRequest
     run: LiveRun
     follow: Callable[[], Awaitable[RunRecord | None]]
+    is_watched: bool = False
 
 
 class _Launch(Struct):
@@ -227,6 +229,8 @@ class Launcher:
             self._log_result(record)
             self._ending.finish(job, record)
             self._notify(RunObserver.on_finished, job, record)
+        elif active.is_watched:
+            self._notify(RunObserver.on_watch_ended, job)
         elif active.is_left:
             self._notify(RunObserver.on_left, job, key)
         self._notify(RunObserver.on_ended, job, key, record)
@@ -251,8 +255,10 @@ class Launcher:
         active = ActiveRun(
             request.job, run.key, run.started_at, request.first_run_id, request.cancellation, run, is_adopted=True
         )
+        active.is_watched = adoption.is_watched
         self._output.open(run.key.run_id)
-        self._slots.adopt(active.job, run.key.run_id)
+        if not active.is_watched:
+            self._slots.adopt(active.job, run.key.run_id)
         self._active.add(active)
         self._notify(RunObserver.on_adopted, active.job, run)
         self._tasks.start_soon(self._follow, active, adoption)

@@ -115,8 +115,12 @@ class BootMarkers:
         )
 
     def has_survivor(self, name: str) -> bool:
-        """Return True if a run of the previous daemon is still active."""
-        return any(run.is_adopted for run in self._active.list_runs(name))
+        """Return True if a run has outlived the previous daemon. A watched run ends with its own daemon."""
+        return any(run.is_adopted and not run.is_watched for run in self._active.list_runs(name))
+
+    def is_watching(self, name: str) -> bool:
+        """Return True if the previous daemon is still finishing a run of the job."""
+        return any(run.is_watched for run in self._active.list_runs(name))
 
     async def _read_markers(self, job: Job) -> list[Mapping[str, Json]] | None:
         """Return the job's markers under its present and former names, or None if the store did not answer."""

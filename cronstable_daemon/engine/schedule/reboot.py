@@ -13,7 +13,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job, is_every_node
-from cronstable.model.policies import ClusterPolicy
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy
 from cronstable.plugin.contract.election import RebootLedger
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.dispatcher import Dispatcher
@@ -113,6 +113,8 @@ class RebootJobs:
         markers = self._markers
         if job is None or self._pauses.check(job) is not None:
             return
+        if job.options.concurrency_policy is ConcurrencyPolicy.FORBID and markers.is_watching(name):
+            return  # A skip would leave the new container without the job, because it has no later time.
         deferred = self._scopes.is_elected(job)
         if not job.schedule.reboot or not job.options.enabled or deferred:
             # A reload changed the job or enabled an election.

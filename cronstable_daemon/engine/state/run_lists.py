@@ -1,7 +1,8 @@
 """Run lists: each daemon keeps one document with its active runs, and rewrites it regularly as a heartbeat."""
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
 
@@ -38,22 +39,32 @@ MAX_OUTPUT: Final = 12_000
 
 
 class RunList(Struct, frozen=True, omit_defaults=True):
-    """The stored list of one daemon's active runs. ``outbox`` has the outbox entries that no claim log holds."""
+    """The stored list of one daemon's active runs. ``outbox`` has the outbox entries that no claim log holds.
+
+    ``to_end`` asks the daemon that has handed over to this one to end runs. By run id, it has the label of the caller
+    who has cancelled the run, or None for ``Replace``.
+    """
 
     daemon: DaemonId
     runs: tuple[OpenRun, ...]
     outbox: dict[str, dict[str, Any]] = field(default={}, name="duties")
     node: str | None = None
+    to_end: dict[str, str | None] = field(default={}, name="toEnd")
 
 
 class StoredList(Struct, frozen=True):
-    """A run list with the name and version of its document. ``is_inherited`` is as in ``RunLists.is_inherited``."""
+    """A run list with the name and version of its document. ``is_inherited`` is as in ``RunLists.is_inherited``.
+
+    ``is_finishing``: its daemon has handed over, and is certainly alive.
+    """
 
     name: str
     version: str
     runs: tuple[OpenRun, ...]
     outbox: Mapping[str, Mapping[str, Json]]
     is_inherited: bool
+    is_finishing: bool = False
+    to_end: Mapping[str, str | None] = {}
 
 
 def _with_output(run: OpenRun, output: Mapping[str, str], length: int) -> OpenRun:
@@ -64,7 +75,7 @@ def _with_output(run: OpenRun, output: Mapping[str, str], length: int) -> OpenRu
 class RunLists(RunObserver):
     """Writes this daemon's run list and reads those of the others. A list without runs or entries is deleted.
 
-    ``is_claimed`` takes a run id.
+    ``is_claimed`` takes a run id. ``is_finishing`` takes a daemon's token, and raises ``OSError`` if it cannot tell.
     """
 
     _state: StateClient
@@ -73,6 +84,7 @@ class RunLists(RunObserver):
     me: DaemonId
     _loaded: LoadedConfig
     _is_claimed: Callable[[str], bool]
+    _is_finishing: Callable[[str], Awaitable[bool]]
     _archive: Archive
     _deferred_ends: DeferredEnds
 
@@ -83,6 +95,8 @@ class RunLists(RunObserver):
         self._unidentified: set[str] = set()  # run ids
         self._outbox_entries: dict[str, dict[str, Json]] = {}
         self._copies: dict[str, float] = {}  # by key: the boot time at which a copied entry is dropped
+        self._to_end: dict[str, str | None] = {}
+        self._predecessors: dict[str, bool] = {}  # by the token of each daemon that was seen finishing: if it still is
         self._version: str | None = None
         self._stored: frozenset[str] = frozenset()  # run ids of the last successful write
         self._may_exist = False
@@ -145,6 +159,17 @@ class RunLists(RunObserver):
         if self._outbox_entries.pop(key, None) is not None:
             self._changed.set()
 
+    def ask_to_end(self, run_id: str, by: str | None) -> None:
+        """Ask the daemon that is finishing a run to end it. See ``RunList.to_end``."""
+        self._to_end[run_id] = by
+        self._changed.set()
+
+    def stop_asking(self, run_id: str) -> None:
+        """Withdraw ``ask_to_end``, if it was called."""
+        if run_id in self._to_end:
+            del self._to_end[run_id]
+            self._changed.set()
+
     @property
     def is_lasting(self) -> bool:
         """True if the list outlives this daemon."""
@@ -157,7 +182,7 @@ class RunLists(RunObserver):
 
     @property
     def _is_empty(self) -> bool:
-        return not (self._runs or self._outbox_entries or self._to_rerun)
+        return not (self._runs or self._outbox_entries or self._to_rerun or self._to_end)
 
     def get_own(self, run_id: str) -> OpenRun | None:
         """Return a run of this daemon's list."""
@@ -250,9 +275,8 @@ class RunLists(RunObserver):
         runs_with_output = [run for run in runs if run.output]
         share = MAX_OUTPUT // max(1, len(runs_with_output))
         listed = (_with_output(run, run.output, share) for run in runs)
-        return RunList(
-            self.me, tuple(listed), dict(self._outbox_entries), self._loaded.node if self._outbox_entries else None
-        )
+        node = self._loaded.node if self._outbox_entries else None
+        return RunList(self.me, tuple(listed), dict(self._outbox_entries), node, dict(self._to_end))
 
     # -- other daemons ------------------------------------------------------------------------------------------------
 
@@ -261,19 +285,32 @@ class RunLists(RunObserver):
         names = await self._state.names("documents", PREFIX)
         lists = []
         for name in names or ():
-            found = None if name == self._name else await self._state.get(name)
+            if name == self._name:
+                continue
+            # This comes before the read, so that the list of a daemon that has exited is its last one.
+            is_finishing = await self._check_finishing(name.removeprefix(PREFIX))
+            found = await self._state.get(name)
             if isinstance(found, Stored) and (content := decode_as(RunList, found.data)) is not None:
                 runs = tuple(replace(run, daemon=content.daemon) for run in content.runs)
                 nodes: set[str | None] = {run.node for run in runs}
                 if content.outbox:
                     nodes.add(content.node)
                 is_inherited = any(self._has_exited_here(content.daemon, node) for node in nodes)
-                lists.append(StoredList(name, found.version, runs, content.outbox, is_inherited))
+                lists.append(
+                    StoredList(name, found.version, runs, content.outbox, is_inherited, is_finishing, content.to_end)
+                )
         if names is None or not self._state.is_open:
             return None
         self._others = {run.key.run_id: run for stored in lists for run in stored.runs}
         self._read_at = self._clock.now().boot
         return lists
+
+    async def _check_finishing(self, token: str) -> bool:
+        with suppress(OSError):  # The last answer stands.
+            is_finishing = await self._is_finishing(token)
+            if is_finishing or token in self._predecessors:
+                self._predecessors[token] = is_finishing
+        return self._predecessors.get(token, False)
 
     async def find(self, run_id: str) -> OpenRun | None:
         """Return a run as another daemon lists it."""
@@ -288,6 +325,9 @@ class RunLists(RunObserver):
     def _has_exited_here(self, daemon: DaemonId | None, node: str | None) -> bool:
         if daemon is None or daemon.token == self.me.token:
             return False
+        if daemon.token in self._predecessors:
+            # The process table does not show another container's processes, and two containers can have one name.
+            return not self._predecessors[daemon.token]
         matches = (daemon.host == self.me.host, node in (None, self._loaded.node))
         is_local = all(matches) if self._state.shared else any(matches)
         return is_local and not is_alive(self._table, daemon.process)
@@ -296,6 +336,8 @@ class RunLists(RunObserver):
         """Return True if ``run`` is a process of another daemon of ``node``, and is not visibly alive."""
         daemon = run.daemon
         if daemon is None or daemon == self.me or run.node != node or run.process is None:
+            return False
+        if self._predecessors.get(daemon.token):
             return False
         is_local = daemon.host == self.me.host
         return not (is_local and (is_alive(self._table, daemon.process) or is_alive(self._table, run.process)))

@@ -34,6 +34,7 @@ from cronstable.plugin.contract.commands import (
     RerunOccurrence,
     Resume,
     ResumeJobs,
+    Shutdown,
     StartRun,
     Undrain,
     UnmuteJobs,
@@ -81,6 +82,7 @@ class CommandExecutor(RunObserver):
     _active: ActiveRuns
     _idempotent: IdempotentStarts
     _shutdown: Callable[[], None]
+    _is_standing_by: Callable[[], bool]
     _ids: Ids
     _actions: ActionLog
 
@@ -93,6 +95,8 @@ class CommandExecutor(RunObserver):
         self._ready.set()
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
+        if self._is_standing_by() and not isinstance(command, Shutdown):
+            return Refused("the daemon stands by for another that runs the jobs", temporary=True, code=Code.WRONG_NODE)
         if (
             isinstance(command, RerunOccurrence | RerunJobs | DismissOccurrences | PauseJobs | ResumeJobs)
             and command.dry_run

@@ -77,6 +77,7 @@ class ControlFeature(Feature):
             pinned=monitors.pinned_jobs,
             active=core.active_runs,
             idempotent=idempotent,
+            is_standing_by=lambda: core.standby_wait.is_waiting,
             shutdown=core.daemon_host.request_stop,
             ids=core.ids,
             actions=self._actions,

@@ -11,6 +11,7 @@ from cronstable_daemon.engine.dispatcher import Dispatcher
 from cronstable_daemon.engine.missed.lookup import OccurrenceLookup
 from cronstable_daemon.engine.recovery.elsewhere import UnclaimedRuns
 from cronstable_daemon.engine.recovery.old_streams import OldStreams
+from cronstable_daemon.engine.recovery.predecessors import PredecessorRuns
 from cronstable_daemon.engine.recovery.repeats import RepeatStarter
 from cronstable_daemon.engine.recovery.run_list_watch import RunListWatch
 from cronstable_daemon.engine.schedule.reboot import RebootJobs
@@ -103,7 +104,19 @@ def build_dispatcher(parts: Components) -> None:
         retry_ends=parts.retry_ends,
         clock=parts.clock,
     )
+    parts.predecessor_runs = PredecessorRuns(
+        loaded=parts.loaded_config,
+        launcher=parts.launcher,
+        active=parts.active_runs,
+        lists=parts.run_lists,
+        history=parts.run_history,
+        runners=parts.runner_factories,
+        pause_trackers=(parts.pause_tracker, parts.mute_tracker),
+        clock=parts.clock,
+        log=parts.log,
+    )
     parts.run_list_watch = RunListWatch(
+        predecessors=parts.predecessor_runs,
         tasks=parts.tasks,
         state=parts.state_client,
         cluster=parts.cluster_manager,

@@ -174,6 +174,7 @@ def build_history(parts: Components, deps: Dependencies) -> None:
         table=deps.table,
         archive=parts.archive,
         is_claimed=parts.run_claims.is_claimed,
+        is_finishing=deps.instance_lock.is_finishing,
         deferred_ends=parts.deferred_ends,
         clock=parts.clock,
     )

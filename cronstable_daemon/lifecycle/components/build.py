@@ -29,4 +29,5 @@ def build_components(first: LoadResult, config: Config, deps: Dependencies) -> C
     attempts.build_lookups(parts)
     retries.build_timer(parts, saved, sequences)
     services.build_services(parts, first, deps)
+    services.build_succession(parts, first, deps)
     return parts

@@ -58,6 +58,7 @@ from cronstable_daemon.engine.recovery.interruptions import InterruptionResolver
 from cronstable_daemon.engine.recovery.listed_runs import ListedRuns
 from cronstable_daemon.engine.recovery.manual_runs import ManualRuns
 from cronstable_daemon.engine.recovery.old_streams import OldStreams
+from cronstable_daemon.engine.recovery.predecessors import PredecessorRuns
 from cronstable_daemon.engine.recovery.repeats import RepeatStarter
 from cronstable_daemon.engine.recovery.run_list_watch import RunListWatch
 from cronstable_daemon.engine.recovery.survivors import ProcessAdopter
@@ -106,10 +107,12 @@ from cronstable_daemon.engine.state.output_archive import Archive
 from cronstable_daemon.engine.state.row_reader import RowReader
 from cronstable_daemon.engine.state.run_lists import RunLists
 from cronstable_daemon.engine.state.slots import SlotManager
+from cronstable_daemon.lifecycle.handover import Handover
 from cronstable_daemon.lifecycle.host import DaemonHost
 from cronstable_daemon.lifecycle.plugin_observers import PluginObservers
 from cronstable_daemon.lifecycle.reload import Reloader
 from cronstable_daemon.lifecycle.services import ServiceSupervisor
+from cronstable_daemon.lifecycle.standby import StandbyWait
 
 
 class Components:
@@ -226,6 +229,7 @@ class Components:
     # attempts.build_dispatcher
     dispatcher: Dispatcher
     repeat_starter: RepeatStarter
+    predecessor_runs: PredecessorRuns
     run_list_watch: RunListWatch
     old_streams: OldStreams
 
@@ -271,3 +275,5 @@ class Components:
     plugin_observers: PluginObservers
     service_supervisor: ServiceSupervisor
     reloader: Reloader
+    standby_wait: StandbyWait
+    handover: Handover

@@ -1,5 +1,6 @@
 """Which daemons get the default store, which deployment of it, and how commands find that."""
 
+import fcntl
 import json
 import logging
 import os
@@ -36,6 +37,7 @@ class Machine:
         store = DefaultStore(path, os.environ, logging.getLogger("test"))
         read = create_loader(path, PLUGINS, keep_going=True, locate_store=store.locate)
         self._running.append(store)
+        self.store = store
         self.reload = lambda: store.load(read)
         return self.reload()
 
@@ -114,14 +116,94 @@ def test_daemons_with_other_jobs_keep_their_own_deployments_in_any_order(machine
     assert find_location(machine.write("ce", second_file)) == str(machine.directory / "state/default-2")
 
 
-def test_tenants_of_one_file_keep_their_own_deployments_through_an_edit(machine, monkeypatch):
-    def deploy(tenant, jobs):
-        monkeypatch.setenv("TENANT", tenant)
-        return machine.deploy(jobs, keys={"command": "bill $TENANT"})
+@pytest.fixture
+def deploy_with(machine, monkeypatch):
+    def deploy(value, jobs="abc", file="c.yaml"):
+        monkeypatch.setenv("VALUE", value)
+        return machine.deploy(jobs, file, keys={"command": "bill $VALUE"})
 
-    assert [deploy("one", "abc"), deploy("two", "abc")] == ["default", "default-2"]
+    return deploy
+
+
+def leave_two_deployments(machine, deploy_with):
+    """Do what release 3.0 did for two daemons that differ only in a variable."""
+    deploy_with("two")
     machine.stop()
-    assert [deploy("two", "abcd"), deploy("one", "abcd")] == ["default-2", "default"]
+    (machine.directory / "state/default.owner").rename(machine.directory / "two")
+    deploy_with("one")
+    machine.stop()
+    (machine.directory / "two").rename(machine.directory / "state/default-2.owner")
+
+
+def test_tenants_that_have_their_deployments_keep_them_through_an_edit(machine, deploy_with):
+    leave_two_deployments(machine, deploy_with)
+    assert [deploy_with("two"), deploy_with("one")] == ["default-2", "default"]
+    machine.stop()
+    assert [deploy_with("two", "abcd"), deploy_with("one", "abcd")] == ["default-2", "default"]
+
+
+@pytest.mark.parametrize("is_stopped", [True, False])
+@pytest.mark.parametrize(("last", "expected"), [("one", "default"), ("two", "default-2")])
+def test_of_equal_deployments_a_new_variable_continues_the_last_used(machine, deploy_with, last, expected, is_stopped):
+    leave_two_deployments(machine, deploy_with)
+    for file in machine.directory.glob("state/*.owner"):
+        os.utime(file, (0, 0))
+    deploy_with(last)
+    if is_stopped:
+        machine.stop()
+    assert deploy_with("three") == expected
+
+
+@pytest.mark.parametrize("is_stopped", [True, False])
+@pytest.mark.parametrize(
+    ("old", "new", "file"),
+    [("abc", "abc", "c.yaml"), ("a", "abcd", "c.yaml"), ("abcd", "d", "c.yaml"), ("ab", "ac", "moved.yaml")],
+)
+def test_a_new_variable_is_no_new_tenant(machine, deploy_with, old, new, file, is_stopped):
+    assert [deploy_with("1", "xyz"), deploy_with("1", old)] == ["default", "default-2"]
+    if is_stopped:
+        machine.stop()
+    assert deploy_with("2", new, file) == "default-2"
+
+
+def test_a_common_job_that_never_starts_by_itself_joins_no_services(machine):
+    def deploy(name):
+        jobs = [{"name": name, "schedule": "@daily"}, {"name": "test-alert", "schedule": "@manual"}]
+        (machine.folder / "c.yaml").write_text(json.dumps({"jobs": [job | {"command": "true"} for job in jobs]}))
+        return machine.start(str(machine.folder / "c.yaml")).config.state.settings.deployment
+
+    assert [deploy("charge"), deploy("report")] == ["default", "default-2"]
+
+
+def test_a_standby_writes_the_owner_file_only_when_it_takes_over(machine, deploy_with):
+    file = machine.directory / "state/default.owner"
+    deploy_with("1")
+    old, before = machine.store, file.read_bytes()
+    deploy_with("2")
+    assert (machine.store.take(), file.read_bytes()) == (True, before)
+    old.release()
+    assert machine.store.take()
+    assert json.loads(file.read_bytes()).keys() == json.loads(before).keys()
+    assert file.read_bytes() != before
+
+
+def test_a_daemon_of_the_last_release_is_awaited_until_it_exits(machine):
+    machine.deploy()
+    machine.stop()
+    with open(machine.directory / "state/default.owner") as released:
+        fcntl.flock(released, fcntl.LOCK_SH)
+        assert (machine.deploy("ab"), machine.store.take()) == ("default", False)
+    assert machine.store.take()
+
+
+def test_a_container_without_the_written_section_of_the_last_one_continues_its_data(machine):
+    directory, names = machine.directory / "state", DirectoryNames()
+    directory.mkdir(parents=True)
+    path = machine.write(state={"path": str(directory)})
+    held = list_daemon_names(machine.start(path).config, path=path, hostname="old", environ={})
+    names.take(held.directory, held.in_directory)
+    assert machine.deploy() == "default"
+    names.release()
 
 
 @pytest.mark.parametrize(
@@ -143,7 +225,7 @@ def test_the_data_of_a_running_daemon_with_a_written_section_stays_its_own(machi
     directory.mkdir(parents=True)
     machine.start(machine.write(state={"path": str(directory)}))
     reload_first = machine.reload
-    assert names.take(str(directory), ["a"])
+    assert names.take(str(directory), ["a"]) is None
     assert machine.deploy("z", "other.yaml") == "default-2"
     machine.write()
     assert reload_first().config.state.settings.deployment == "default"
@@ -165,7 +247,7 @@ def test_a_daemon_that_a_person_starts_beside_the_service_is_a_second_daemon(mac
     by_hand = machine.start(path).config
     names = [list_daemon_names(each, path=path, hostname="a", environ={}) for each in (service, by_hand)]
     assert by_hand.state is None
-    assert names[0] == names[1]
+    assert names[0].on_machine == names[1].on_machine
 
 
 def test_commands_outside_the_service_assume_its_store(machine, monkeypatch):

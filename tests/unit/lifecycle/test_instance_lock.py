@@ -20,6 +20,7 @@ from tests.daemons import virtual
 JOB = {"name": "charge", "command": "true", "schedule": "@daily"}
 SYNC = JOB | {"command": "sync ${TENANT:-all} $HOME $LC_ALL $THEIRS"}
 STATE = {"state": {"path": "state"}}
+SHARED = {"state": {"path": "state", "topology": "shared"}}
 OTHER = JOB | {"name": "other"}
 MANUAL = JOB | {"name": "alert-test", "schedule": "@manual"}
 MANY = [JOB | {"name": f"job-{number}"} for number in range(1100)]
@@ -39,7 +40,22 @@ def find_names(file="a.yaml", path=None, hostname="host", crontab=None, **sectio
     result = load_once(path or file)
     assert result.config is not None, result.findings
     names = list_daemon_names(result.config, path=path or file, hostname=hostname, environ=os.environ)
-    return {*names.on_machine, *((names.directory, name) for name in names.in_directory)}
+    is_default_store = result.config.state is not None and result.config.state.is_default
+    # The owner files decide whether two daemons have the same deployment of the default store.
+    in_directory = () if is_default_store else names.in_directory
+    return {*names.on_machine, *((names.directory, name) for name in in_directory)}
+
+
+def make_lock(**parts):
+    defaults = {
+        **dict.fromkeys(["list_names", "read_environ", "machine", "directory", "own_name", "owner_file"], Mock()),
+        "service_uid": None,
+        "is_typed": False,
+        "threads": Mock(run=AsyncMock(side_effect=lambda call, **_: call())),
+        "clock": AsyncMock(),
+        "log": Mock(),
+    }
+    return InstanceLock(**defaults | parts)
 
 
 def with_variable(name, value):
@@ -79,6 +95,8 @@ SAME = {
     "a database": (in_postgres("db"), copy_with(JOB, OTHER) | in_postgres("db")),
     "a line that has moved": (with_crontab("a", "@daily sync\n"), with_crontab("b", "# new\n@hourly sync\n")),
     "a node": (as_node("a"), as_node("a") | {"hostname": "other"}),
+    "another container": (STATE, STATE | {"hostname": "other"}),
+    "the default deployment": (STATE, {"hostname": "other", "state": {"path": "state", "deploymentId": "default"}}),
 }
 INDEPENDENT = {
     "a copy without state": ({}, {"file": "b.yaml"}),
@@ -88,6 +106,7 @@ INDEPENDENT = {
     "a manual job": (STATE | {"jobs": [JOB, MANUAL]}, copy_with(OTHER, MANUAL)),
     "lines with the same number": (with_crontab("a", "@daily sync\n"), with_crontab("b", "@daily purge\n")),
     "host": ({}, {"hostname": "other"}),
+    "hosts on a share": (SHARED, SHARED | {"hostname": "other"}),
     "node": (as_node("a"), as_node("b")),
     "election": [{"cluster": {"backend": "etcd", "etcd": {"electionName": name}}} for name in "ab"],
     "folder": (STATE, {"state": {"path": "other"}}),
@@ -112,7 +131,7 @@ def test_the_names_do_not_change(monkeypatch):
         names = list_daemon_names(config, path="/srv/a.yaml", hostname="host", environ={})
     hashes = "1a69d6614d478b54 170860737cccd576 ecec82b558885922 e6688b8e87b71e8f ea44cfa87746a5bd"
     released = {f"cronstable-{each}" for each in hashes.split()}
-    assert released == {*names.on_machine, *names.in_directory}
+    assert released <= {*names.on_machine, *names.in_directory}
 
 
 @pytest.mark.parametrize(
@@ -143,37 +162,60 @@ def test_with_a_store_a_variable_counts_only_if_it_changes_a_name(monkeypatch, k
     assert bool(first & find_names(jobs=[job, *added], **STATE)) == is_same
 
 
-@pytest.mark.parametrize("exists", [True, False])
-@virtual
-async def test_containers_with_one_state_directory_exclude_each_other(tmp_path, monkeypatch, exists):
-    def make_lock(name, directory="state"):
-        return InstanceLock(
-            list_names=lambda config: DaemonNames([], str(tmp_path / directory), [name]),
-            read_environ=Mock(),
-            machine=Mock(),
-            directory=DirectoryNames(),
-            service_uid=None,
-            threads=Mock(run=AsyncMock(side_effect=lambda call, **_: call())),
-            clock=AsyncMock(),
-            log=Mock(),
-        )
+def make_container(tmp_path, *names, folder="state", can_stand_by=True, **parts):
+    listed = DaemonNames([], str(tmp_path / folder), names, can_stand_by=can_stand_by)
+    parts = {"directory": DirectoryNames(), "own_name": DirectoryNames(), **parts}
+    return make_lock(list_names=lambda config: getattr(config, "names", listed), **parts)
 
+
+@pytest.fixture
+def no_shares(monkeypatch):
     monkeypatch.setattr("cronstable.system.mounts.MOUNT_TABLE", os.devnull)
+
+
+@pytest.mark.parametrize("exists", [True, False])
+@pytest.mark.parametrize("keys", [{"can_stand_by": False}, {"is_typed": True}])
+@virtual
+async def test_containers_with_one_state_directory_exclude_each_other(tmp_path, no_shares, exists, keys):
+    make = partial(make_container, tmp_path, **keys)
     if exists:
         os.mkdir("state")
-    first, *others = make_lock("a"), make_lock("b"), make_lock("a", "other")
+    first, *others = make("a"), make("b"), make("a", folder="other")
     for lock in (first, *others):
-        assert await lock.acquire(Mock()) is None
+        assert await lock.acquire(object()) is None
     os.makedirs("state", exist_ok=True)
-    assert "another container" in await make_lock("a").acquire(Mock())
-    await first.follow(Mock())
-    assert "another container" in await make_lock("a").acquire(Mock())
-    first.release()
-    successor = make_lock("a")
-    assert await successor.acquire(Mock()) is None
+    assert "another container" in await make("a").acquire(object())
+    await first.follow(object())
+    assert "another container" in await make("a").acquire(object())
+    await first.hand_over("token")
+    successor = make("a")
+    assert await successor.acquire(object()) is None
     assert os.listdir("state") == []
-    for lock in (successor, *others):
-        lock.release()
+
+
+@virtual
+async def test_a_standby_waits_through_a_reload_and_a_stop_until_the_handover(tmp_path, no_shares):
+    os.mkdir("state")
+    old, new, neighbour = (make_container(tmp_path, name) for name in "aab")
+    for lock in (old, new, neighbour):
+        assert await lock.acquire(object()) is None
+    # The old daemon gets a job of its neighbour, and must keep its own all the same.
+    await old.follow(Mock(names=DaemonNames([], str(tmp_path / "state"), ["a", "b"], can_stand_by=True)))
+    old.stop()
+    await new.try_again(object())
+    assert (new.awaited is None, await new.is_finishing("old")) == (False, False)
+    await old.hand_over("old")
+    await new.try_again(object())
+    assert (new.awaited, await new.is_finishing("old")) == (None, True)
+
+
+@virtual
+async def test_a_lock_on_a_public_parent_does_not_keep_the_service_waiting(tmp_path, no_shares):
+    stranger = make_container(tmp_path, "a")
+    await stranger.acquire(object())
+    os.mkdir("state")
+    service = make_container(tmp_path, "a", directory=DirectoryNames(trusts_parents=False))
+    assert (await service.acquire(object()), service.awaited) == (None, None)
 
 
 @pytest.mark.parametrize(
@@ -193,14 +235,11 @@ async def test_a_variable_of_a_command_counts_if_both_daemons_have_it(config, th
     Path("a.yaml").write_text(json.dumps(config))
     loaded, log = load_once("a.yaml").config, Mock()
     ours = dict.fromkeys(["TENANT", "HOME", "LC_ALL", "UNNAMED"], "b")
-    lock = InstanceLock(
+    lock = make_lock(
         list_names=partial(list_daemon_names, path="a.yaml", hostname="host", environ=ours),
         read_environ=Mock(side_effect=itertools.repeat(theirs)),
         machine=Mock(take=lambda name: Holder(42, 0) if name.endswith("-0") else None),
-        directory=Mock(),
-        service_uid=None,
-        threads=Mock(run=AsyncMock(side_effect=lambda call, **_: call())),
-        clock=AsyncMock(),
+        directory=Mock(find=Mock(return_value=None), take=Mock(return_value=None)),
         log=log,
     )
     assert (await lock.acquire(loaded) is None) == runs
@@ -215,14 +254,10 @@ def test_the_password_of_the_store_is_in_no_name():
 async def acquire(take, service_uid=None):
     log, threads = Mock(), Mock(run=AsyncMock(return_value=DaemonNames(["name"])))
     machine = Mock(take=Mock(side_effect=take))
-    lock = InstanceLock(
-        list_names=Mock(),
-        read_environ=Mock(),
+    lock = make_lock(
         machine=machine,
-        directory=Mock(),
         service_uid=service_uid,
         threads=threads,
-        clock=AsyncMock(),
         log=log,
     )
     return await lock.acquire(Mock()), [call[0] for call in log.method_calls]
@@ -244,14 +279,9 @@ async def test_another_user_cannot_keep_the_service_from_starting(holder):
 @virtual
 async def test_after_a_conflict_a_running_daemon_keeps_its_other_jobs_and_names_the_shared_one():
     machine, log = Mock(take=lambda name: Holder(42, 0) if name == "a-0" else None), Mock()
-    lock = InstanceLock(
-        list_names=Mock(),
-        read_environ=Mock(),
+    lock = make_lock(
         machine=machine,
-        directory=Mock(),
-        service_uid=None,
         threads=Mock(run=AsyncMock(return_value=DaemonNames(["a", "b"], jobs={"a": "charge"}))),
-        clock=AsyncMock(),
         log=log,
     )
     await lock.follow(Mock())

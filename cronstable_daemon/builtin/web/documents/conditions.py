@@ -22,6 +22,9 @@ def describe_conditions(snapshot: HostSnapshot, **messages: str) -> WithConditio
     details: dict[str, ConditionDetailsJson] = {}
     if stopping := describe_stopping(snapshot):
         messages["stopping"] = stopping
+    if snapshot.standby is not None and snapshot.standby.reason is not None:
+        reason = "standby-overdue" if snapshot.standby.is_overdue else "standby"
+        messages[reason] = f"this node stands by: {snapshot.standby.reason}"
     if (blocked := snapshot.blocked) is not None:
         messages["blocked"] = f"this node cannot start jobs as the leader: {blocked.text}; {blocked.remedy}"
         details["blocked"] = {"cause": blocked.cause, "remedy": blocked.remedy}

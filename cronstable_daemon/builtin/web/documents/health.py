@@ -112,6 +112,8 @@ def _list_start_delays(snapshot: HostSnapshot, since: float) -> list[float]:
 def list_problems(snapshot: HostSnapshot) -> list[str]:
     """Return what keeps a ready node from doing all its work. The texts are public, so they hold no details."""
     problems = _list_cluster_and_store_problems(snapshot)
+    if snapshot.standby is not None and snapshot.standby.is_overdue:
+        problems.append("it still stands by for another daemon, and runs no job")
     if snapshot.left_out_jobs is not None:
         problems.append("errors in the files have left out some jobs")
     for stream in ("stdout", "stderr"):

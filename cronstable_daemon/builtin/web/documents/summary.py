@@ -134,7 +134,8 @@ def explain_not_ready(snapshot: HostSnapshot) -> str | None:
         return "shutting down"
     if snapshot.reload.last_success <= 0:
         return "the configuration has not been loaded"
-    if not snapshot.ready:
+    # An orchestrator stops the old daemon only when the new one is ready.
+    if not snapshot.ready and snapshot.standby is None:
         return "still starting"
     if snapshot.cluster_configured and snapshot.cluster is None:
         return "the cluster backend is not running"

@@ -88,7 +88,7 @@ class MetricsEndpoint:
         health = {name: judge.judge(job) for name, job in listed.jobs.items()}
         runs = {name: get_measured_runs(snapshot, job) for name, job in listed.jobs.items()}
         # A starting daemon may still restore its counters, and that step would look like new runs.
-        has_counters = snapshot.ready or snapshot.state is None
+        has_counters = snapshot.ready or (snapshot.state is None and snapshot.standby is None)
         jobs = metric_samples.collect_job_facts(listed, slow, health, runs) if has_counters else ()
         render = partial(
             self._renderers[media].render, snapshot, jobs, self._streams.count, self._certificates.expiry_times

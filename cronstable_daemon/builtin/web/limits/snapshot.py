@@ -53,6 +53,8 @@ class SnapshotLimiter:
             fields["state"] = _hide_errors(whole.state)
         if whole.fleet is not None:
             fields["fleet"] = self._limit_fleet(whole.fleet)
+        if (standby := whole.standby) is not None:
+            fields["standby"] = replace(standby, reason=standby.reason and "another daemon runs the jobs")
         if whole.plugin_faults:
             fields["plugin_faults"] = (f"a plugin cannot be used; {HIDDEN_ERROR}",)
         # The plan of a repair must know which descendants a pause delays, and `why` names an ancestor's pause.

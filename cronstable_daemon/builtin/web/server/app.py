@@ -35,7 +35,7 @@ from cronstable_daemon.builtin.web.server.certificates import CertificateExpiryR
 from cronstable_daemon.builtin.web.server.connection import Connection
 from cronstable_daemon.builtin.web.server.connection_limit import compute_max_connections
 from cronstable_daemon.builtin.web.server.context import ApiContext
-from cronstable_daemon.builtin.web.server.declining import decline_unless_ready, needs_this_node
+from cronstable_daemon.builtin.web.server.declining import StandbyGuard, decline_unless_ready, needs_this_node
 from cronstable_daemon.builtin.web.server.event_log import EventLog, EventSource, LimitedEvents
 from cronstable_daemon.builtin.web.server.responses import (
     ApiError,
@@ -80,6 +80,7 @@ class Api:
 
     def __init__(self, host: Host, settings: WebSettings, guard: AccessControl, tls_contexts: TlsContexts) -> None:
         self._host = host
+        self._standby_guard = StandbyGuard(host)
         self._tls_contexts = tls_contexts
         self._guard = guard
         self._context = ApiContext(host, settings, guard)
@@ -256,6 +257,7 @@ class Api:
             raise
         if not needs_this_node(self._host, path, request.match_info.get("name")):
             decline_unless_ready(self._host, request)
+        self._standby_guard.check(request, path)
         return handler
 
     def _check_access(self, request: web.Request, path: str) -> Handler | None:

@@ -102,12 +102,19 @@ class RetryLeaving:
                     await self._state.wait_open()
 
     async def finish(self) -> None:
-        """At shutdown, store that this daemon will not start the retries it has left. A daemon of any name then may."""
+        """At shutdown, report the retries that could not be left, and offer the others."""
         await self._save_or_report()
-        for retry in self._for_any_name:
+        await self.offer_to_any_name()
+
+    async def offer_to_any_name(self) -> None:
+        """Store that this daemon will not start the retries it has left. A daemon of any name then may."""
+        left, self._for_any_name = self._for_any_name, []
+        for retry in left:
             if retry.is_stored:
                 offer = self._make_offer(retry, retry.pending.host, retry.pending.revoked_tokens)
                 self._retry_log.write(retry.job.name, offer)
+            else:
+                self._for_any_name.append(retry)
 
     async def _save_or_report(self) -> None:
         """Wait briefly for the store. Report the retries that neither the store nor the claim log has."""

@@ -17,6 +17,8 @@ RETRY_DELAY: Final[Seconds] = 5.0
 """The delay before a failed read or takeover is tried again."""
 POLL_INTERVAL: Final[Seconds] = 1.0
 """The delay before the next check of a job whose leader or lock will soon be known."""
+OFFER_DELAY: Final[Seconds] = 2.0
+"""How long a daemon that is finishing may take to offer the retry of a run that has failed."""
 SHORTEST_SLEEP: Final[Seconds] = 0.05
 
 
@@ -30,6 +32,7 @@ class ScanAgenda(RunObserver):
         """The jobs whose retries cannot move between nodes, and that may have one under another node name."""
         self._check_at: dict[str, float] = {}
         self._check_after_run: set[str] = set()
+        self._restore_at: dict[str, float] = {}  # by job: when it joins ``unrestored`` again
         self._wakeup = EventWakeup()
 
     def check_now(self, names: Iterable[str], now: float) -> None:
@@ -49,8 +52,15 @@ class ScanAgenda(RunObserver):
             self._check_at[job.name] = 0.0
             self.wake()
 
+    def on_watch_ended(self, job: Job) -> None:
+        self._restore_at[job.name] = anyio.current_time() + OFFER_DELAY
+        self.wake()
+
     def list_due(self, now: float) -> set[str]:
         """Return the jobs to check in this round."""
+        for name in [name for name, at in self._restore_at.items() if at <= now]:
+            del self._restore_at[name]
+            self.unrestored.add(name)
         return {name for name, at in self._check_at.items() if at <= now} | self.unrestored
 
     def begin_check(self, name: str) -> None:
@@ -64,6 +74,6 @@ class ScanAgenda(RunObserver):
 
     async def wait(self, until: float) -> None:
         """Return when a check is due, when ``wake`` is called, or at the time ``until``."""
-        wake_at = min([until, *self._check_at.values()])
+        wake_at = min([until, *self._check_at.values(), *self._restore_at.values()])
         await self._wakeup.wait(max(SHORTEST_SLEEP, wake_at - anyio.current_time()))
         self._wakeup.clear()
