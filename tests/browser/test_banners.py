@@ -6,7 +6,7 @@ from pathlib import Path
 
 from playwright.sync_api import expect
 
-from cronstable_daemon.builtin.answers.troubles import list_troubles
+from cronstable_daemon.builtin.web.documents.troubles import list_troubles
 from cronstable_daemon.cli.main import run
 from cronstable_daemon.cli.remote.status_summary import format_summary
 from cronstable_daemon.cli.terminal import BAD, WARNING

@@ -9,7 +9,7 @@ from cronstable.model.state_words import State
 from cronstable_daemon.builtin.answers.job_state import BAD_STATES
 from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.builtin.answers.summary import ClusterSummaryJson, SummaryJson, TroubleJson
-from cronstable_daemon.builtin.answers.troubles import LEADER, NODES, format_nodes, list_troubles
+from cronstable_daemon.builtin.answers.troubles import LEADER, NODES, format_nodes
 from cronstable_daemon.cli.remote.client import to_object, to_rows
 from cronstable_daemon.cli.remote.state_table import format_sums, name_job
 from cronstable_daemon.cli.remote.waiting import (
@@ -45,8 +45,7 @@ def _count_jobs(summary: SummaryJson, entries: Sequence[JobJson]) -> str:
 
 
 def format_summary(summary: SummaryJson, entries: Sequence[JobJson]) -> list[Cell]:
-    listed = summary["troubles"] if "troubles" in summary else list_troubles(summary)
-    troubles = {each["reason"]: _format_trouble(each) for each in listed}
+    troubles = {each["reason"]: _format_trouble(each) for each in summary.get("troubles", ())}
     if standby := troubles.pop("standby", None) or troubles.pop("standby-overdue", None):
         return [standby, *troubles.values()]  # It has no jobs to count yet.
     lines = []

@@ -9,6 +9,7 @@ from cronstable.api import template_variables
 from cronstable.process.standard_stream import CLOSED, STALL_TIMEOUT, STALLED
 from cronstable_daemon.builtin.web.documents.cluster_runs import summarize_cluster
 from cronstable_daemon.builtin.web.documents.health import list_problems
+from cronstable_daemon.builtin.web.documents.troubles import list_troubles
 from cronstable_daemon.cli.remote.status_summary import format_summary
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 
@@ -76,7 +77,9 @@ class Site(Fleet):
 
 
 def show_status(node):
-    return "\n".join(cell.text for cell in format_summary(summarize_cluster(node.snapshot(), DUE, None), []))
+    summary = summarize_cluster(node.snapshot(), DUE, None)
+    summary["troubles"] = list_troubles(summary)
+    return "\n".join(cell.text for cell in format_summary(summary, []))
 
 
 @pytest.mark.rotate("setup")

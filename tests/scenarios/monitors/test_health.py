@@ -7,6 +7,7 @@ import pytest
 
 from cronstable.api import CancelRun, Drain, QuorumLoss, Report, RerunOccurrence, StartRun, template_variables
 from cronstable_daemon.builtin.web.documents.health import count_nodes, list_problems, summarize_health
+from cronstable_daemon.builtin.web.documents.troubles import list_troubles
 from cronstable_daemon.cli.remote.status_summary import format_summary
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.flows import ALERT, CLUSTER, Site, child, job
@@ -16,7 +17,9 @@ RETRY = {"retry": {"maximumRetries": 1, "initialDelay": 600, "maximumDelay": 600
 
 async def describe_nodes(node):
     await node.snapshot().cluster_runs.refresh()
-    return format_summary({"node_name": node.snapshot().node_name, **count_nodes(node.snapshot())}, [])[0].text
+    summary = {"node_name": node.snapshot().node_name, **count_nodes(node.snapshot())}
+    summary["troubles"] = list_troubles(summary)
+    return format_summary(summary, [])[0].text
 
 
 @pytest.mark.rotate("successes")

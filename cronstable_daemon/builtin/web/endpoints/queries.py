@@ -22,7 +22,6 @@ from cronstable_daemon.builtin.answers.node import (
 from cronstable_daemon.builtin.answers.runs import DecisionsJson, RunsJson
 from cronstable_daemon.builtin.answers.summary import SummaryJson
 from cronstable_daemon.builtin.answers.trends import ActivityJson, ResourcesJson, TrendsJson
-from cronstable_daemon.builtin.answers.troubles import list_troubles
 from cronstable_daemon.builtin.web.documents import admission, cluster_runs, fleet_decisions, status
 from cronstable_daemon.builtin.web.documents.activity import ActivityDocument
 from cronstable_daemon.builtin.web.documents.cached import JobsDocument, StatusDocument
@@ -46,6 +45,7 @@ from cronstable_daemon.builtin.web.documents.runs import describe_runs, encode_d
 from cronstable_daemon.builtin.web.documents.state_store import describe_state
 from cronstable_daemon.builtin.web.documents.summary import explain_not_ready
 from cronstable_daemon.builtin.web.documents.trends import describe_trends
+from cronstable_daemon.builtin.web.documents.troubles import list_troubles
 from cronstable_daemon.builtin.web.server.context import MAX_RUNS, NODE, ApiContext
 from cronstable_daemon.builtin.web.server.responses import (
     accepts,

@@ -6,6 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from cronstable_daemon.builtin.web.documents.job_state import add_states
+from cronstable_daemon.builtin.web.documents.troubles import list_troubles
 from cronstable_daemon.cli.remote.history.runs import _is_wanted, _summarise, format_run
 from cronstable_daemon.cli.remote.list_status import _build_status_table, _format_status
 from cronstable_daemon.cli.remote.status_summary import format_summary
@@ -95,6 +96,7 @@ def test_an_error_of_both_stores_is_named_once(error, lines):
         "state-store": f"the state store fails: {error}",
     }
     summary = {"conditions": [{"reason": reason, "message": text} for reason, text in conditions.items()]}
+    summary["troubles"] = list_troubles(summary)
     assert sum("fails" in cell.text for cell in format_summary(summary, [])) == lines
 
 
