@@ -77,7 +77,8 @@ def test_deployments_double_nothing_and_forget_nothing(tmp_path, free_ports, nod
         sections = {}
         if nodes > 1:
             server = stack.enter_context(open_backend("postgres", tmp_path, free_ports)).server
-            sections = dict.fromkeys(["cluster", "state"], {"backend": "postgres", "postgres": {"url": server.url}})
+            section = {"backend": "postgres", "postgres": {"url": server.url}}
+            sections = {"cluster": section, "state": section}
         site = Site(tmp_path, stack, sections)
         running = [site.start(0) for _ in range(nodes)]
         site.wait_for_runs("tick")

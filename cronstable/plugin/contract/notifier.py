@@ -101,7 +101,7 @@ class HealthChange:
     ``stops_jobs``: a ``job_set_difference`` keeps jobs from running. Such a difference, a ``reload_failure`` and their
     recoveries can also go to the reporters of jobs.
 
-    The ``cause`` of a ``reload_failure`` is ``not-started``, ``partly-usable``, ``also-in-cron`` or
+    The ``cause`` of a ``reload_failure`` is ``not-started``, ``standing-by``, ``partly-usable``, ``also-in-cron`` or
     ``crontab-changed``. It is empty if the node only keeps its old configuration.
     """
 
