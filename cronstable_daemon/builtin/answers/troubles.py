@@ -1,5 +1,6 @@
 """What the node's list of troubles shares with ``cronstable status``."""
 
+from datetime import datetime
 from typing import Final
 
 from cronstable_daemon.builtin.answers.summary import NodeCountsJson
