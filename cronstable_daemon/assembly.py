@@ -71,7 +71,9 @@ def list_observers(parts: Components, features: Sequence[Feature]) -> list[RunOb
         parts.early_starts,
         parts.log_gap_detector,
         parts.catch_up,
+        parts.late_start_queue,
         parts.unstored_runs,
+        parts.longest_successes,
         parts.outbox,
         parts.archive,
         parts.log_stores,
@@ -89,6 +91,7 @@ def list_observers(parts: Components, features: Sequence[Feature]) -> list[RunOb
         parts.result_reporter,
         parts.metrics_collector,
         parts.alert_sender,
+        parts.excused_miss_watch,
         parts.report_sender,
         *(observer for feature in features for observer in feature.list_observers()),
     ]
@@ -199,6 +202,7 @@ def _list_service_loops(parts: Components) -> list[Step]:
         parts.stored_waits.run,
         parts.counter_store.run,
         parts.last_failure_store.run,
+        parts.longest_successes.run,
         parts.manifest_writer.run,
         parts.job_set_snapshots.run,
         parts.garbage_collector.run,
@@ -227,6 +231,7 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.alert_sender.keeper.edits.run,
         parts.lost_group_finder.run,
         parts.unreported_finder.run,
+        parts.excused_miss_watch.run,
         parts.suppressed_copier.run,
         parts.cluster_events.watch_leader,
         parts.counter_store.end_restore,
@@ -235,7 +240,7 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.history_beginning.run,
         parts.log_gap_detector.run,
         parts.catch_up.run,
-        parts.restart_window.run,
+        parts.late_start_queue.run,
         parts.early_starts.run,
         parts.run_list_watch.run,
         parts.warm_up.run,
@@ -249,7 +254,6 @@ def _list_handover_steps(parts: Components, added: Phases) -> list[Step]:
         # A retry can be offered only after a background task has stored it.
         parts.background_tasks.finish,
         parts.retry_leaving.offer_to_any_name,
-        parts.stop_recorder.abandon_backlog,
         *added.handover_steps,
         # The snapshot says that each time up to the stop has a listed run or a row, so those come first.
         parts.run_lists.write,
@@ -280,6 +284,7 @@ def _list_flush_steps(parts: Components, added: Phases) -> list[Step]:
         parts.last_leader.finish,
         parts.counter_store.finish,
         parts.last_failure_store.finish,
+        parts.longest_successes.finish,
         parts.suppressed_copier.finish,
         parts.pause_copier.finish,
         # The features may still write to the state store.

@@ -187,6 +187,10 @@ IN_ROLLOUT: Final = "in-rollout"
 """The cause of a miss of a new job that had not reached the leader. Its detail is one of the next two."""
 LEADER_LACKED: Final = "the leader did not have the job yet"
 MAY_BE_RENAMED: Final = f"{LEADER_LACKED}, but a job that was removed or moved since may have done its work"
+OVERTAKEN: Final = "overtaken"
+"""The cause of a miss in a restart or a freeze, if only a newer time of the job starts."""
+EXCUSES: Final = frozenset({IN_ROLLOUT, OVERTAKEN})
+"""The causes of the misses that may send no alert, if the job's next run succeeds."""
 IN_CRON: Final = "in-cron"
 """The cause of a ``not-admitted`` time that cron has run."""
 _SAID_BY_DETAIL: Final = frozenset(

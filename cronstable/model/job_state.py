@@ -2,6 +2,7 @@
 
 There is one rule. A row that went wrong stays open until a later success, confirmation or dismissal ``covers`` it.
 A run that had nothing to do covers no row. It only ``settles`` the rows of its own occurrence, and releases no hold.
+An excused miss is the exception: it is also over once a newer time had nothing to do, or was ruled out by a parent.
 """
 
 import math
@@ -11,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cronstable.model.clock import EpochSeconds
+from cronstable.model.decision import EXCUSES, Reason
 from cronstable.model.job import JobOptions, get_alert_policy
 from cronstable.model.policies import read_retry_policy
 from cronstable.model.runs import Outcome, Params, RowKind, RunRecord, Trigger, had_nothing_to_do
@@ -166,6 +168,7 @@ def settles(run: RunRecord, row: RunRecord) -> bool:
 
 def drop_settled(rows: Sequence[RunRecord]) -> Sequence[RunRecord]:
     """Return the rows without the failures and misses that a later one ``settles``. They are oldest first."""
+    rows = _drop_made_up(rows)
     if not any(map(had_nothing_to_do, rows)):
         return rows
     settled: set[_Work] = set()
@@ -177,6 +180,19 @@ def drop_settled(rows: Sequence[RunRecord]) -> Sequence[RunRecord]:
             continue
         kept.append(row)
     return kept[::-1]
+
+
+def _drop_made_up(rows: Sequence[RunRecord]) -> Sequence[RunRecord]:
+    """Return the rows without the excused misses that a newer time has made up for, even before they were recorded."""
+    if not any(row.skip_cause in EXCUSES for row in rows):
+        return rows
+    newest = max((row.key.scheduled_at or 0 for row in rows if _leaves_no_work(row)), default=0)
+    return [row for row in rows if row.skip_cause not in EXCUSES or (_get_time(row) or 0) >= newest]
+
+
+def _leaves_no_work(row: RunRecord) -> bool:
+    """Return True if an occurrence is done or not needed. If a parent has failed, the parent needs the repair."""
+    return row.outcome is Outcome.SUCCESS or had_nothing_to_do(row) or row.skip_reason == Reason.NOT_ADMITTED
 
 
 def _name_work(row: RunRecord) -> _Work:
@@ -245,7 +261,7 @@ def select_deciding(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:
 
     They also do so together with the rows of other nodes. So a row is dropped only for a later one that covers it.
     """
-    recent = _skip_to_recovery(rows)
+    recent = _drop_made_up(_skip_to_recovery(rows))
     last_idle = next(filter(had_nothing_to_do, reversed(rows)), None)
     if len(recent) == 1 and last_idle is None:
         return tuple(recent)

@@ -40,6 +40,8 @@ DETAILED_SKIPS: Final = RULE_SKIPS | {
     Reason.STORE_UNAVAILABLE,
 }
 """The skips whose row keeps the ``detail`` of their evidence."""
+CODED_SKIPS: Final = RULE_SKIPS | {Reason.COALESCED}
+"""The skips whose row keeps the ``cause`` of their evidence."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -91,7 +93,7 @@ class RunRecorder:
         """Log a final skip, and add its row. If the skip has no detail in words, the log shows its evidence."""
         detail = str(skip.evidence.get("detail", "")) if skip.reason in DETAILED_SKIPS else ""
         row = make_skipped_row(key, at=now, reason=skip.reason.value, detail=detail or None)
-        if skip.reason in RULE_SKIPS and "cause" in skip.evidence:
+        if skip.reason in CODED_SKIPS and "cause" in skip.evidence:
             row = replace(row, skip_cause=str(skip.evidence["cause"]))
         explanation = detail or _format_evidence(skip)
         suffix = f": {escape_line(explanation)}" if explanation else ""

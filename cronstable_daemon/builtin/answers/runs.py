@@ -74,7 +74,7 @@ class RunResultJson(FailTextJson, MissedJson, ConfirmedJson, ManualStartJson):
     skip_cause: NotRequired[
         Annotated[
             str,
-            one_of("parent-not-ok", "parent-succeeded", "nothing-to-do", "in-cron", "in-rollout"),
+            one_of("parent-not-ok", "parent-succeeded", "nothing-to-do", "in-cron", "in-rollout", "overtaken"),
             Meta(description="The code for `skip_detail`."),
         ]
     ]

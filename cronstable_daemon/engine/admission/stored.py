@@ -39,6 +39,7 @@ class StoredWait(Struct, frozen=True, omit_defaults=True, rename="camel"):
     deadline: float | None = None
     awaited: tuple[ParentOccurrence, ...] = ()
     by: str | None = None  # who asked for a rerun
+    left_at: float | None = None  # the time of the stop, for a late start that was still in `LateStartQueue`
 
     @property
     def key(self) -> ActiveAttempt:

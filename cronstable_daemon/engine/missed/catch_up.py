@@ -31,7 +31,7 @@ from cronstable_daemon.engine.journal.observer import RunObserver
 from cronstable_daemon.engine.journal.recent_runs import HISTORY_LENGTH
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
-from cronstable_daemon.engine.missed.restart_window import RestartWindow
+from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.missed.rules.missed import compute_catch_up_delay
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
@@ -62,7 +62,7 @@ class CatchUp(RunObserver):
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _checkpoints: CheckpointStore
-    _restart_window: RestartWindow
+    _late_starts: LateStartQueue
     _admissions: AdmissionController
     _dispatcher: Dispatcher
     _active: ActiveRuns
@@ -90,8 +90,8 @@ class CatchUp(RunObserver):
         return backlog.get(job.name, ())
 
     def list_waiting(self, job: Job) -> list[EpochSeconds]:
-        """Return the job's backlog, including the part that ``RestartWindow`` starts."""
-        return [*self._restart_window.list_backlog(job.name), *self.list_backlog(job)]
+        """Return the job's backlog, including the part that ``LateStartQueue`` starts."""
+        return [*self._late_starts.list_backlog(job.name), *self.list_backlog(job)]
 
     def may_start(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if an occurrence is in the backlog, or has just been taken from it."""
@@ -104,7 +104,7 @@ class CatchUp(RunObserver):
         if has_checkpoint(job):
             self._checkpoints.set_backlog(job, {*self.list_backlog(job), *times})
         else:
-            self._restart_window.add(job, times)
+            self._late_starts.add(job, times)
         return True
 
     def drop(self, job: Job, times: Sequence[EpochSeconds], reason: Reason) -> None:

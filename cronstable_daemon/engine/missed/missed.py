@@ -11,7 +11,7 @@ from typing import Final
 from attrs import define
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decision import ROLLED_BACK, Reason
+from cronstable.model.decision import OVERTAKEN, ROLLED_BACK, Reason
 from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
 from cronstable.model.printable import format_count
@@ -25,6 +25,7 @@ from cronstable_daemon.engine.missed.rules.missed import (
     MAX_CATCH_UP_RUNS,
     GapPlan,
     MissedPolicy,
+    Picks,
     Window,
     list_superseded,
     plan_gap,
@@ -68,7 +69,7 @@ class MissedRuns(RunObserver):
         gaps: Sequence[TimeRange],
         reason: Reason,
         now: float,
-        window: Window | None = None,
+        window: Window | Picks | None = None,
         *,
         detail: str | None = None,
         cause: str | None = None,
@@ -84,6 +85,7 @@ class MissedRuns(RunObserver):
             gaps = subtract(gaps, before_rename)
         is_overtaken = bool(gaps) and self._catch_up.is_overtaken(job, span(gaps).until, now)
         policy = MissedPolicy(OnMissed.SKIP if is_overtaken else job.options.on_missed, job.options.starting_deadline)
+        picks = window if isinstance(window, Picks) else None
         window = window if job.options.on_missed is OnMissed.SKIP else None
         plan = plan_gap(job.schedule, gaps, self._catch_up.list_pauses(job), policy, now, window)
         if plan.run:
@@ -96,6 +98,11 @@ class MissedRuns(RunObserver):
         if policy.mode is OnMissed.RUN_ALL and plan.missed and len(plan.run) >= MAX_CATCH_UP_RUNS:
             self._warn("job %s: more than %d runs were missed; the newest are run", job.name, MAX_CATCH_UP_RUNS)
         self.skip(job, before_rename, reason, detail, cause)
+        if picks is not None and picks.excuses(plan.missed):
+            cause = OVERTAKEN
+            # A freeze keeps its reason, by which the rows of a fast clock are known.
+            if reason is Reason.DOWNTIME and window is not None and detail is None:
+                reason = Reason.COALESCED
         self._record(job, plan, reason, detail, cause)
         return True
 

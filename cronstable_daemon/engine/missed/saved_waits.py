@@ -22,6 +22,8 @@ from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.journal.recent_runs import HISTORY_LENGTH
 from cronstable_daemon.engine.missed.history_reader import HistoryReader
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable_daemon.engine.missed.late_starts import LateStartQueue
+from cronstable_daemon.engine.missed.restart_window import RestartWindow
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange
 from cronstable_daemon.engine.recorder import RunRecorder
@@ -34,9 +36,9 @@ FOREIGN_WAIT_AGE: Final[Seconds] = 30 * 86_400.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class SavedWaits:
-    """The attempts that were waiting for a pool or a parent when the last daemon ended.
+    """The attempts that were waiting for a pool, a parent or a late start when the last daemon ended.
 
-    They go back into the admission queue at the start. At a stop, those that cannot be stored are recorded as missed.
+    They go back into their queue at the start. At a stop, those that cannot be stored are recorded as missed.
     """
 
     _loaded: LoadedConfig
@@ -49,6 +51,8 @@ class SavedWaits:
     _dispatcher: Dispatcher
     _due: DueQueue
     _snapshots: JobSetSnapshots
+    _window: RestartWindow
+    _late_starts: LateStartQueue
     _history_reader: HistoryReader
     _recorder: RunRecorder
     _clock: Clock
@@ -165,7 +169,14 @@ class SavedWaits:
             self._recorder.record(job, wait.at, skip, rerun=wait.attempt)
             drop()
             return
+        if wait.left_at is not None and now - wait.left_at > self._window.length:
+            self._recorder.record(job, wait.at, Decision(Verdict.SKIP, Reason.DOWNTIME))
+            drop()
+            return
         self._stored.keep(self._stored.get(wait.key) or wait)
+        if wait.left_at is not None:
+            self._late_starts.add(job, [wait.at])
+            return
         first_cause = Cause.MISSED if wait.is_late else Cause.DUE
         cause = Cause.RERUN if wait.attempt else first_cause
         attempt = Attempt(job, cause, wait.at, wait.attempt, started_by=wait.by)

@@ -13,8 +13,8 @@ from attrs import define
 from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.model.cluster_runs import is_still_stuck
-from cronstable.model.decision import IN_ROLLOUT, ROLLED_BACK, Reason
+from cronstable.model.cluster_runs import is_still_stuck, read_max_runtime
+from cronstable.model.decision import IN_ROLLOUT, OVERTAKEN, ROLLED_BACK, STUCK, Reason
 from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import Job, is_every_node
 from cronstable.model.job_state import (
@@ -61,6 +61,7 @@ from cronstable_daemon.engine.reporting.rules.alerts import (
     add_recovery,
     is_unreported,
     note_failed_time,
+    note_missed,
     recount,
     tell,
     tell_failure_after_misses,
@@ -183,8 +184,12 @@ class AlertSender(RunObserver):
             earlier = [each for each in rows if each.finished_at <= record.finished_at]
             known = count_failed(earlier, with_missed=policy.on_missed, needs_time=self._needs_time(job))
             is_final = event == "onPermanentFailure"
+            was_told = bool(incident.messages)
+            if is_final and not was_told:
+                # The failure may have been counted before its retries ended, so it must stay the latest row.
+                incident = replace(note_missed(incident, self._list_excused_rows(job)), run=incident.run)
             incident = add_failure(incident, row, job.options, policy, self._now(), final=is_final, known=known)
-            return tell_failure_after_misses(incident, policy, self._now()) if is_final else incident
+            return tell_failure_after_misses(incident, policy, self._now()) if is_final and was_told else incident
 
         self._submit(job, change, record)
 
@@ -316,7 +321,7 @@ class AlertSender(RunObserver):
     def _stays_stuck(self, job: Job, incident: Incident, success: RunRecord) -> bool:
         """Return True if another run is stuck. So a pile of runs has one recovery, even if some of them succeed."""
         runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
-        rows = (decode_run(job.name, incident.run), runs.find_stuck())
+        rows = (decode_run(job.name, incident.run), runs.find_stuck(job, self._now()))
         others = (row for row in rows if row is not None and row.key.run_id != success.key.run_id)
         return any(is_still_stuck(runs, row) for row in others)
 
@@ -380,13 +385,27 @@ class AlertSender(RunObserver):
             self.count_missed(job, record, self._recent.count_new(record))
 
     def _is_silent_miss(self, job: Job, record: RunRecord) -> bool:
-        return self._is_told_as_rollback(record) or self._is_cost_of_rollout(job, record)
+        return self._is_told_as_rollback(record) or self._is_excused(job, record)
 
-    def _is_cost_of_rollout(self, job: Job, record: RunRecord) -> bool:
-        """Return True for the first times of a new frequent job, which each rolling update misses."""
-        if record.skip_cause != IN_ROLLOUT or self._advisers.undone.is_counted(job.name):
+    def _is_excused(self, job: Job, record: RunRecord) -> bool:
+        """Return True for a miss that is told only if the job's next run does not succeed. See ``ExcusedMissWatch``."""
+        if self._advisers.undone.is_tracked(job.name):
             return False
-        return is_more_than_hourly(job.schedule, int(record.finished_at))
+        if record.skip_cause == IN_ROLLOUT:
+            return is_more_than_hourly(job.schedule, int(record.finished_at))
+        return record.skip_cause == OVERTAKEN
+
+    def list_excused(self, job: Job) -> list[RunRecord]:
+        """Return the job's excused misses that no run has made up for, oldest first."""
+        policy = self._find_policy(job)
+        if policy is None or not policy.on_missed:
+            return []
+        rows = [row for row in self._gate.list_rows(job) if self._is_own(job, row)]
+        failed = list_failed(rows, with_missed=True, needs_time=self._needs_time(job))
+        return [row for row in failed if self._is_excused(job, row)]
+
+    def _list_excused_rows(self, job: Job) -> list[MissedRow]:
+        return [MissedRow(row, encode_run(row, self._loaded.node), row.occurrences) for row in self.list_excused(job)]
 
     def _is_told_as_rollback(self, record: RunRecord) -> bool:
         """Return True for a time that a rollback has removed, if one message tells of all such times."""
@@ -396,6 +415,10 @@ class AlertSender(RunObserver):
         """Return True if the job's alert counts this row of missed runs."""
         policy = self._find_policy(job)
         return policy is not None and policy.on_missed and not self._is_silent_miss(job, record)
+
+    def is_left_to_on_late(self, job: Job, stuck: RunRecord) -> bool:
+        """Return True if ``onLate`` tells of an overdue run, so that an alert would be its second message."""
+        return read_max_runtime(job) is not None and bool(self._reports.list_reporters(Report("onLate", job, stuck)))
 
     def count_missed(self, job: Job, record: RunRecord, new: int) -> None:
         """Count ``new`` occurrences of a row as failures, unless ``alert.onMissed`` is false."""
@@ -428,6 +451,8 @@ class AlertSender(RunObserver):
             if incident is not None and incident.is_open:
                 return tell(incident, policy, self._now()) if is_unreported(incident, unmuted_at) else incident
             if problem is None:
+                return incident
+            if problem.skip_reason == STUCK and self.is_left_to_on_late(job, problem):
                 return incident
             return tell(self._open_from_rows(job, problem, policy), policy, self._now())
 

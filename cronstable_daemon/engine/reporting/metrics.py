@@ -9,7 +9,7 @@ from msgspec import Struct, field
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
-from cronstable.model.decision import DecisionRecord, Verdict
+from cronstable.model.decision import OVERTAKEN, DecisionRecord, Verdict
 from cronstable.model.job import Job, Json
 from cronstable.model.metrics import (
     DELAY_BOUNDS,
@@ -153,7 +153,9 @@ class MetricsCollector(RunObserver):
             self._touch_job(record.key.job).outcomes[Outcome.SKIPPED] += max(0, self._recent.count_new(record) - 1)
 
     def on_missed(self, job: Job, record: RunRecord) -> None:
-        self._touch_job(job.name).missed += self._recent.count_new(record)
+        # Sites alert on this counter, and each reboot has such times. The job's health shows them until a success.
+        if record.skip_cause != OVERTAKEN:
+            self._touch_job(job.name).missed += self._recent.count_new(record)
 
     def on_report(self, report: Report) -> None:
         """Count a permanent failure or an SLA breach."""

@@ -44,6 +44,7 @@ from cronstable_daemon.engine.missed.downtime.visitor import JobVisitor
 from cronstable_daemon.engine.missed.history_reader import HistoryReader
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.last_leader import LastLeader
+from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.missed.log_gaps.detector import LogGapDetector
 from cronstable_daemon.engine.missed.lookup import OccurrenceLookup
 from cronstable_daemon.engine.missed.missed import MissedRuns
@@ -64,6 +65,7 @@ from cronstable_daemon.engine.recovery.run_list_watch import RunListWatch
 from cronstable_daemon.engine.recovery.survivors import ProcessAdopter
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.reporting.cluster_events import ClusterEvents
+from cronstable_daemon.engine.reporting.excused_misses import ExcusedMissWatch
 from cronstable_daemon.engine.reporting.groups import AlertGrouper
 from cronstable_daemon.engine.reporting.lost_groups import LostGroupFinder
 from cronstable_daemon.engine.reporting.metrics import MetricsCollector
@@ -101,6 +103,7 @@ from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.last_failures import LastFailureStore
 from cronstable_daemon.engine.state.line_records import LineRecords
+from cronstable_daemon.engine.state.longest_successes import LongestSuccesses
 from cronstable_daemon.engine.state.node_copy import NodeCopy
 from cronstable_daemon.engine.state.node_records import CounterStore, ManifestWriter
 from cronstable_daemon.engine.state.output_archive import Archive
@@ -171,6 +174,7 @@ class Components:
     slot_manager: SlotManager
     counter_store: CounterStore
     last_failure_store: LastFailureStore
+    longest_successes: LongestSuccesses
     manifest_writer: ManifestWriter
     garbage_collector: GarbageCollector
 
@@ -188,6 +192,7 @@ class Components:
     lost_group_finder: LostGroupFinder
     result_reporter: ResultReporter
     unreported_finder: UnreportedFinder
+    excused_miss_watch: ExcusedMissWatch
     suppressed_copier: SuppressedCopier
 
     # retries.build_saved
@@ -241,6 +246,7 @@ class Components:
     history_reader: HistoryReader
     early_starts: EarlyStarts
     restart_window: RestartWindow
+    late_start_queue: LateStartQueue
     catch_up: CatchUp
     missed_runs: MissedRuns
 

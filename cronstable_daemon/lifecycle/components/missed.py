@@ -16,6 +16,7 @@ from cronstable_daemon.engine.missed.downtime.visitor import JobVisitor, Unverif
 from cronstable_daemon.engine.missed.history_reader import HistoryReader
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.last_leader import LastLeader
+from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.missed.log_gaps.added_jobs import AddedJobFinder
 from cronstable_daemon.engine.missed.log_gaps.closer import LogGapCloser
 from cronstable_daemon.engine.missed.log_gaps.decider import LogGapDecider
@@ -78,11 +79,17 @@ def build_catch_up(parts: Components) -> None:
         recorder=parts.run_recorder,
     )
     parts.restart_window = RestartWindow(
+        loaded=parts.loaded_config, snapshots=parts.job_set_snapshots, advisers=parts.advisers, clock=parts.clock
+    )
+    parts.late_start_queue = LateStartQueue(
         loaded=parts.loaded_config,
         gate=parts.gate,
         due=parts.due_queue,
         pauses=parts.pause_tracker,
         snapshots=parts.job_set_snapshots,
+        window=parts.restart_window,
+        admissions=parts.admission_controller,
+        stored=parts.stored_waits,
         dispatcher=parts.dispatcher,
         recorder=parts.run_recorder,
         clock=parts.clock,
@@ -95,7 +102,7 @@ def build_catch_up(parts: Components) -> None:
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
         checkpoints=parts.checkpoint_store,
-        restart_window=parts.restart_window,
+        late_starts=parts.late_start_queue,
         admissions=parts.admission_controller,
         dispatcher=parts.dispatcher,
         active=parts.active_runs,
@@ -130,6 +137,8 @@ def build_downtime(parts: Components) -> None:
         dispatcher=parts.dispatcher,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
+        window=parts.restart_window,
+        late_starts=parts.late_start_queue,
         history_reader=parts.history_reader,
         recorder=parts.run_recorder,
         clock=parts.clock,
@@ -156,6 +165,7 @@ def build_downtime(parts: Components) -> None:
         history_reader=parts.history_reader,
         missed=parts.missed_runs,
         catch_up=parts.catch_up,
+        late_starts=parts.late_start_queue,
         woken=woken,
     )
     parts.late_gap_collector = LateGapCollector(
@@ -245,6 +255,7 @@ def _make_stop_recorder(parts: Components) -> StopRecorder:
         snapshots=parts.job_set_snapshots,
         checkpoints=parts.checkpoint_store,
         restart_window=parts.restart_window,
+        late_starts=parts.late_start_queue,
         missed=parts.missed_runs,
         clock=parts.clock,
     )

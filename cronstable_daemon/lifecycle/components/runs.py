@@ -17,6 +17,7 @@ from cronstable_daemon.engine.recovery.manual_runs import ManualRuns
 from cronstable_daemon.engine.recovery.survivors import ProcessAdopter
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.reporting.cluster_events import ClusterEvents
+from cronstable_daemon.engine.reporting.excused_misses import ExcusedMissWatch
 from cronstable_daemon.engine.reporting.groups import AlertGrouper
 from cronstable_daemon.engine.reporting.incidents import IncidentStore
 from cronstable_daemon.engine.reporting.lost_groups import LostGroupFinder
@@ -148,6 +149,9 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         reporter=parts.result_reporter,
         advisers=parts.advisers,
         host=parts.daemon_host,
+    )
+    parts.excused_miss_watch = ExcusedMissWatch(
+        gate=parts.gate, pauses=parts.pause_tracker, alerts=parts.alert_sender, clock=parts.clock
     )
     parts.suppressed_copier = SuppressedCopier(
         loaded=parts.loaded_config,

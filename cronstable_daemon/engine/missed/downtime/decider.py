@@ -17,7 +17,7 @@ from cronstable_daemon.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable_daemon.engine.missed.missed import MissedRuns
 from cronstable_daemon.engine.missed.restart_window import RestartWindow
-from cronstable_daemon.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint, Window
+from cronstable_daemon.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint, Picks
 from cronstable_daemon.engine.occurrences.due import REPLAY_LIMIT, DueQueue
 from cronstable_daemon.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, subtract
 from cronstable_daemon.engine.scope import JobScopes, StreamChoice
@@ -35,7 +35,7 @@ class StoredProgress(Struct, frozen=True):
     presence: Presence
     downtime: TimeRange | None  # the undecided gap before this daemon's start, if an occurrence falls into it
     forgot_until: EpochSeconds = 0  # a rollback may have removed the starts up to this time
-    window: Window | None = None  # the part of the downtime that starts late without `onMissed`
+    window: Picks | None = None  # the part of the downtime that starts late without `onMissed`
     cron_until: EpochSeconds = 0  # cron may have run the line of an imported job up to this time
 
 
@@ -143,7 +143,7 @@ class GapDecider:
         unknown = StoredProgress(NO_CHECKPOINT, is_adopted=False, through=None, presence=Presence(), downtime=None)
         self._decide_late(job, past, unknown, window=None)
 
-    def _decide_late(self, job: Job, past: KnownOccurrences, progress: StoredProgress, window: Window | None) -> None:
+    def _decide_late(self, job: Job, past: KnownOccurrences, progress: StoredProgress, window: Picks | None) -> None:
         """Catch up or skip the job's late gaps. Times that another daemon may have started are skipped."""
         now = self._clock.now().wall
         through = progress.through

@@ -14,6 +14,7 @@ from cronstable_daemon.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable_daemon.engine.missed.downtime.visitor import JobVisitor
 from cronstable_daemon.engine.missed.history_reader import HistoryReader
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.missed.missed import MissedRuns
 
 
@@ -30,6 +31,7 @@ class DowntimeDetector:
     _history_reader: HistoryReader
     _missed: MissedRuns
     _catch_up: CatchUp
+    _late_starts: LateStartQueue
     _woken: Wakeup
 
     def wake(self) -> None:
@@ -47,6 +49,7 @@ class DowntimeDetector:
                 are_orphans_dropped = await self._drop_orphans()
             if self._gaps.count_visits():
                 await self._visit_queued()
+            self._late_starts.release()
             delay = self._ownership.compute_delay()
             await self._woken.wait(delay if are_orphans_dropped else min(IDLE_INTERVAL, delay))
 

@@ -8,6 +8,7 @@ from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable_daemon.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.missed.missed import MissedRuns
 from cronstable_daemon.engine.missed.restart_window import RestartWindow
 from cronstable_daemon.engine.occurrences.due import DueQueue
@@ -28,11 +29,13 @@ class StopRecorder:
     _snapshots: JobSetSnapshots
     _checkpoints: CheckpointStore
     _restart_window: RestartWindow
+    _late_starts: LateStartQueue
     _missed: MissedRuns
     _clock: Clock
 
     async def begin(self) -> None:
         """Store that the stop has begun. The next daemon may start before ``finish``, or this one may be killed."""
+        self._late_starts.leave()
         if self._restart_window.length:
             await self._snapshots.write(None, stopped_at=int(self._clock.now().wall))
 
@@ -57,9 +60,7 @@ class StopRecorder:
 
     async def abandon_backlog(self) -> None:
         """At the stop, record the backlog of this node's own jobs as missed, if it is only kept in memory."""
-        unstored = self._restart_window.take_backlog()
-        if not self._state.configured:
-            unstored |= self._checkpoints.backlog
+        unstored = {} if self._state.configured else dict(self._checkpoints.backlog)
         for name, times in unstored.items():
             job = self._gate.jobs.get(name)
             if job is not None and not self._scopes.is_elected(job):

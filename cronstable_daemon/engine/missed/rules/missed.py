@@ -96,11 +96,26 @@ NO_CHECKPOINT: Final = Checkpoint("", 0)
 class Window(Struct, frozen=True):
     """The catch-up window, for a job without ``onMissed``. The newest ``limit`` occurrences later than ``after`` run.
 
-    With a limit of 1, the others in the window are skipped as coalesced, and do not count as missed.
+    With a limit of 1, the others in the window are skipped as coalesced.
     """
 
     after: EpochSeconds
     limit: int
+
+
+class Picks(Struct, frozen=True):
+    """The window of a restart or a freeze. The times ``to_start`` run late, unless the job has ``onMissed``.
+
+    ``overtaken``: the times in the window before the job's newest, or None if a chain needs one that cannot start.
+    """
+
+    to_start: Sequence[EpochSeconds]
+    overtaken: TimeRange | None
+
+    def excuses(self, missed: Sequence[Stretch]) -> bool:
+        """Return True if all the missed times are overtaken. Otherwise one message tells of them all."""
+        times = self.overtaken
+        return times is not None and all(times.after < each.first and each.last <= times.until for each in missed)
 
 
 class GapPlan(Struct, frozen=True):
@@ -118,21 +133,33 @@ def plan_gap(
     pauses: Sequence[TimeRange],
     policy: MissedPolicy,
     now: float,
-    window: Window | None,
+    window: Window | Picks | None,
 ) -> GapPlan:
     """Plan a late run or a skip for each occurrence in ``gaps``. The time needed does not depend on their number."""
     unpaused = subtract(gaps, pauses)
     in_time = unpaused if policy.deadline is None else clip(unpaused, math.ceil(now - policy.deadline) - 1)
-    recent = in_time if window is None else clip(in_time, window.after)
-    run = tuple(_list_newest(schedule, recent, (window or policy).limit))
+    recent = clip(in_time, window.after) if isinstance(window, Window) else in_time
+    if isinstance(window, Picks):
+        run = tuple(at for at in window.to_start if not subtract([TimeRange.of(at)], in_time))
+    else:
+        run = tuple(list_newest(schedule, recent, (window or policy).limit))
     paused = list_stretches(schedule, subtract(gaps, unpaused)) if pauses else []
     rest = subtract(unpaused, map(TimeRange.of, run))
-    missed = subtract(rest, recent) if window is not None and window.limit == 1 else rest
+    missed = subtract(rest, recent) if isinstance(window, Window) and window.limit == 1 else rest
     coalesced = list_stretches(schedule, subtract(rest, missed))
     return GapPlan(run, paused, list_stretches(schedule, missed), coalesced)
 
 
-def _list_newest(schedule: Schedule, gaps: Sequence[TimeRange], limit: int) -> list[EpochSeconds]:
+def list_awaited(parent: Schedule, descendants: Sequence[Schedule], now: EpochSeconds) -> list[EpochSeconds]:
+    """Return the parent's times that the newest times of its ``descendants`` wait for. Those are nearest first."""
+    awaited: set[EpochSeconds | None] = set()
+    for schedule in reversed(descendants):
+        awaited |= {schedule.prev_before(at + 1) for at in filter(None, (now, *awaited))}
+    return sorted(filter(None, {parent.prev_before(at + 1) for at in filter(None, awaited)}))
+
+
+def list_newest(schedule: Schedule, gaps: Sequence[TimeRange], limit: int) -> list[EpochSeconds]:
+    """Return the newest ``limit`` occurrences in ``gaps``, oldest first."""
     found: list[EpochSeconds] = []
     for gap in reversed(gaps):
         before = gap.until + 1

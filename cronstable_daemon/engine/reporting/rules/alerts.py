@@ -145,10 +145,8 @@ class MissedRow(Struct, frozen=True):
     new: int
 
 
-def add_missed(
-    incident: Incident, rows: Sequence[MissedRow], options: JobOptions, policy: AlertPolicy, now: float
-) -> Incident:
-    """Count missed runs as failures that no retry follows. One message covers all the rows."""
+def note_missed(incident: Incident, rows: Sequence[MissedRow]) -> Incident:
+    """Count missed runs as failures that no retry follows, unless they are counted already. Send nothing."""
     for row in rows:
         record = row.record
         gap = (record.key.scheduled_at, record.skip_reason)
@@ -164,6 +162,14 @@ def add_missed(
             incident = replace(incident, missed=incident.missed + new)
         gaps = (*incident.gaps, (*gap, record.occurrences))[-GAPS_KEPT:]
         incident = replace(incident, run=row.stored, streak=incident.streak + new, gaps=gaps)
+    return incident
+
+
+def add_missed(
+    incident: Incident, rows: Sequence[MissedRow], options: JobOptions, policy: AlertPolicy, now: float
+) -> Incident:
+    """Count missed runs, and send one message for all the rows if one is due."""
+    incident = note_missed(incident, rows)
     # A stuck run has one row, however many occurrences it blocks.
     is_stuck = not all(row.record.missed for row in rows)
     if not incident.messages and (
