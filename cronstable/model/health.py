@@ -303,7 +303,7 @@ class HealthJudge:
         """Return the condition that the job's own runs show: stuck, retrying, missed or failing."""
         if runs.running:
             for node, part in _split_by_node(runs):
-                if (stuck := part.find_stuck(self._list_pool_waits(job, node))) is not None:
+                if (stuck := part.find_stuck(job, self._facts.now, self._list_pool_waits(job, node))) is not None:
                     return JobHealth("stuck", stuck)
         state = self._judge_state(job, runs)
         if self._list_retried(job, None, runs):

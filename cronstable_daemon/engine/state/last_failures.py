@@ -9,9 +9,9 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decoding import decode_as
-from cronstable.model.job import Json, is_every_node
-from cronstable_daemon.engine.state.client import StateClient, Stored, Unavailable
+from cronstable.model.job import is_every_node
+from cronstable_daemon.engine.state.client import Absent, StateClient, Unavailable
+from cronstable_daemon.engine.state.job_values import JobValues
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.node_records import SNAPSHOT_INTERVAL, CounterSource
 
@@ -35,6 +35,7 @@ class LastFailureStore:
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
+        self._document = JobValues(self._state, DOCUMENT, dict[str, float])
         self._started_at = self._clock.now().wall
         self._written: dict[str, float] = {}
 
@@ -55,10 +56,10 @@ class LastFailureStore:
 
     async def _restore(self) -> bool:
         await self._versions.wait_current()  # It loads the former names.
-        found = await self._state.get(DOCUMENT)
-        if isinstance(found, Stored):
+        found = await self._document.read()
+        if not isinstance(found, Absent | Unavailable):
             names = self._loaded.names
-            times = self._decode(found)
+            times = self._drop_future(found)
             for job in filter(self._is_common, self._loaded.jobs):
                 for name in names.list_stored(job):
                     if name in times and names.owns(job, name, times[name]):
@@ -68,13 +69,13 @@ class LastFailureStore:
     async def _write(self) -> None:
         """Add this daemon's new failures to the document. After a conflict, the next call tries again."""
         new = self._list_unwritten()
-        if not new or isinstance(found := await self._state.get(DOCUMENT), Unavailable):
-            return
-        times = self._decode(found) if isinstance(found, Stored) else {}
-        times |= {job: max(at, times.get(job, at)) for job, at in new.items()}
-        kept: dict[str, Json] = {job: times[job] for job in heapq.nlargest(JOBS_KEPT, times, key=times.__getitem__)}
-        version = found.version if isinstance(found, Stored) else None
-        if isinstance(await self._state.put(DOCUMENT, {"jobs": kept}, version), Stored):
+
+        def add_new(stored: Mapping[str, float]) -> Mapping[str, float]:
+            times = self._drop_future(stored)
+            times |= {job: max(at, times.get(job, at)) for job, at in new.items()}
+            return {job: times[job] for job in heapq.nlargest(JOBS_KEPT, times, key=times.__getitem__)}
+
+        if new and await self._document.update(add_new):
             self._written |= new
 
     def _list_unwritten(self) -> Mapping[str, float]:
@@ -82,10 +83,9 @@ class LastFailureStore:
         new = {job: at for job, at in times.items() if at >= self._started_at and at != self._written.get(job)}
         return {job: at for job, at in new.items() if self._is_common(job)}
 
-    def _decode(self, found: Stored) -> dict[str, float]:
+    def _drop_future(self, times: Mapping[str, float]) -> dict[str, float]:
         """Leave out the times in the future, which come from a wrong clock and would hide all later failures."""
         latest = self._clock.now().wall + SNAPSHOT_INTERVAL
-        times = decode_as(dict[str, float], found.data.get("jobs")) or {}
         return {job: at for job, at in times.items() if at <= latest}
 
     def _is_common(self, name: str) -> bool:

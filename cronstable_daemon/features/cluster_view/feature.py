@@ -182,6 +182,7 @@ class ClusterViewFeature(Feature):
             host=core.daemon_host,
             state=core.state_client,
             scopes=core.job_scopes,
+            longest=core.longest_successes,
             statuses=self.status_exchange,
             replica=self.replica,
             channels=self._channels,

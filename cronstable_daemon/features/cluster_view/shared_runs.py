@@ -17,6 +17,7 @@ from cronstable.plugin.contract.host import Host
 from cronstable.system.shared_call import MAX_WAIT
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.engine.state.longest_successes import LongestSuccesses
 from cronstable_daemon.features.cluster_view.output.messages import AskOutput
 from cronstable_daemon.features.cluster_view.output.run_output import RunOutput
 from cronstable_daemon.features.cluster_view.requests.handlers import RequestHandlers
@@ -41,6 +42,7 @@ class SharedRuns:
     _host: Host
     _state: StateClient
     _scopes: JobScopes
+    _longest: LongestSuccesses
     _statuses: StatusExchange
     _replica: Replica
     _channels: ChannelSelector
@@ -66,6 +68,15 @@ class SharedRuns:
             await observer.wait_until_current()
 
     def get_job(self, job: Job, node: str | None = None) -> JobRuns:
+        runs = self._get_runs(job, node)
+        if not runs.running:
+            return runs
+        _, oldest = runs.running[0]
+        longest = self._longest.find(job.name, self._replica.table.list_rows(job.name), oldest.started_at)
+        nodes = {name: replace(part, longest_success=longest) for name, part in runs.nodes.items()}
+        return replace(runs, nodes=nodes, longest_success=longest)
+
+    def _get_runs(self, job: Job, node: str | None) -> JobRuns:
         self._replica.copy_own_running()
         table, cluster = self._replica.table, self._loaded.config.cluster
         if node is not None:

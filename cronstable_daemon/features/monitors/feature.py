@@ -61,11 +61,14 @@ class MonitorsFeature(Feature):
             loaded=core.loaded_config,
             cluster_runs=view.shared_runs,
             replica=view.replica,
+            longest=core.longest_successes,
+            gate=core.gate,
             admissions=core.admission_controller,
             alerts=core.alert_sender,
             clock=core.clock,
             log=core.log,
         )
+        view.replica.observers.append(self._stuck_runs)
         self.pinned_jobs = PinnedJobs(
             loaded=core.loaded_config,
             gate=core.gate,

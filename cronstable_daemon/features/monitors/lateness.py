@@ -15,7 +15,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import Coverage, JobRuns
 from cronstable.model.decision import Verdict
 from cronstable.model.hooks import Lateness
-from cronstable.model.job import Job, is_every_node
+from cronstable.model.job import Job, get_alert_policy, is_every_node
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
 from cronstable_daemon.engine.gate.gate import Gate
@@ -73,6 +73,7 @@ class LatenessWatch(RunObserver):
         self._began = self._clock.now().wall
         self._checked_at = 0.0
         self._worst_spans: dict[str, dict[Check, Seconds]] = {}
+        self._told_as_stuck: set[str] = set()  # the ids of active runs that cannot be ended
         self._found: dict[str, tuple[Lateness, ...]] = {}  # the breaches that this node answers for
         self._shown: dict[str, tuple[Lateness, ...]] = {}  # also those that another node reports
         self.late: Mapping[str, tuple[Lateness, ...]] = MappingProxyType({})
@@ -86,11 +87,20 @@ class LatenessWatch(RunObserver):
             paused = count_paused(self._pauses.list_intervals(job.name), key.scheduled_at, run.started_at)
             self._record_span(job, Check.LATE_START, key.scheduled_at, run.started_at - key.scheduled_at - paused)
 
+    def on_stuck(self, job: Job, run: LiveRun) -> None:
+        """The job's alert tells of this run, so its length needs no second message."""
+        if get_alert_policy(job.options) is not None:
+            self._told_as_stuck.add(run.key.run_id)
+
+    def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
+        self._told_as_stuck.discard(key.run_id)
+
     def on_finished(self, job: Job, record: RunRecord) -> None:
         """Record the duration of a run, and check the job at once if the next check would come too late."""
         if "sla" not in job.options.raw:
             return
-        if record.started_at is not None and record.duration is not None:
+        is_told = record.key.run_id in self._told_as_stuck
+        if record.started_at is not None and record.duration is not None and not is_told:
             self._record_span(job, Check.LONG_RUN, record.started_at, record.duration)
         if (present := self._gate.find_job(job.name)) is None:
             return
@@ -229,7 +239,8 @@ class LatenessWatch(RunObserver):
         """Return True if this node reports the breach."""
         match breach.check:
             case Check.LONG_RUN:
-                starts = [each.run.started_at for each in self._active.list_runs(job.name) if each.run is not None]
+                started = (each.run for each in self._active.list_runs(job.name) if each.run and not each.is_watched)
+                starts = [run.started_at for run in started if run.key.run_id not in self._told_as_stuck]
                 longest = max([facts.long_run or 0.0, *(facts.now - at for at in starts)])
                 return longest > breach.threshold
             case Check.SHORT_RUN:

@@ -39,6 +39,7 @@ from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.last_failures import LastFailureStore
 from cronstable_daemon.engine.state.line_records import LineRecords
 from cronstable_daemon.engine.state.locks import StoreLeases
+from cronstable_daemon.engine.state.longest_successes import LongestSuccesses
 from cronstable_daemon.engine.state.node_copy import NodeCopy
 from cronstable_daemon.engine.state.node_records import CounterStore, ManifestWriter
 from cronstable_daemon.engine.state.node_reserve import NodeReserve
@@ -242,6 +243,13 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
     parts.last_failure_store = LastFailureStore(
         state=parts.state_client,
         counts=parts.metrics_collector,
+        versions=parts.job_versions,
+        loaded=parts.loaded_config,
+        clock=parts.clock,
+    )
+    parts.longest_successes = LongestSuccesses(
+        state=parts.state_client,
+        rows=parts.row_reader,
         versions=parts.job_versions,
         loaded=parts.loaded_config,
         clock=parts.clock,

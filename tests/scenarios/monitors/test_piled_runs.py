@@ -33,7 +33,7 @@ async def test_a_pile_has_one_alert_and_one_recovery(setup, nodes):
         assert (await site.judge("sync"), site.subjects) == ("running", [])
         await site.wait_until(78)
         assert (await site.judge("sync"), site.subjects) == ("stuck", [STUCK])
-        assert "over 36 s, while a run usually takes 2 s, and later runs pile up beside it" in get_text(site)
+        assert "over 36 s, and later runs pile up beside it; recent successes took at most 10 s" in get_text(site)
         await site.wait_until(126)
         site.lasts = 2
         first, *others = list(site.processes.values())
@@ -44,20 +44,6 @@ async def test_a_pile_has_one_alert_and_one_recovery(setup, nodes):
         first.end()
         await anyio.sleep(32)
         assert (await site.judge("sync"), site.subjects) == ("ok", [STUCK, RECOVERED])
-
-
-@virtual
-async def test_a_nightly_job_is_stuck_in_the_third_night_after_its_hung_run():
-    async with make_site("0 8 * * *").running() as site:
-        node = await site.start()
-        for night in range(5):
-            assert site.subjects == []
-            node.heal()
-            await site.wait_until(night * 86_400 + 10)
-            site.lasts = math.inf
-            node.pause()
-            await site.wait_until((night + 1) * 86_400 - 5)
-        assert site.subjects == [STUCK]
 
 
 @virtual

@@ -43,6 +43,10 @@ async def follow(self, handle, write, follow=Runner.follow):
         return RunEnd(1, "its host is silent", lost=True)
 
 
+def find_stuck(node):
+    return get_runs(node).find_stuck(node.snapshot().jobs["job"], node.snapshot().at)
+
+
 def get_runs(node):
     return node.snapshot().cluster_runs.get_job(node.snapshot().jobs["job"])
 
@@ -62,7 +66,7 @@ async def test_a_run_that_cannot_be_ended_is_stuck_and_is_retried_only_after_its
         await fleet.wait_until(395)
         for node in nodes:
             await node.snapshot().cluster_runs.refresh()
-            assert "could not end the run" in get_runs(node).find_stuck().skip_detail
+            assert "could not end the run" in find_stuck(node).skip_detail
             assert [run["handle"] for run in (await ask(node, "/runs"))["running"]] == [*engine.runs]
         await fleet.wait_until(410)
         assert [row.exit_code for row in nodes[0].get_rows() if row.key.run_id] == [-100, 0]
@@ -252,6 +256,6 @@ async def test_a_cancel_outlasts_its_daemon(fleet, engine, teach):
         a.kill()
         node = others[0] if others else await fleet.start("a")
         await fleet.wait_until(140)
-        assert get_runs(node).find_stuck()
+        assert find_stuck(node)
         await fleet.wait_until(170)
         assert ([row.outcome for row in node.get_rows()], len(engine.runs)) == ([Outcome.CANCELLED], 1)
