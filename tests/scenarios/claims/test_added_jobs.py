@@ -9,6 +9,7 @@ from cronstable.api import Pause
 from cronstable.testing.clock import until
 from cronstable_daemon.engine.claims.rules import known_jobs
 from tests.daemons import DUE, REPORT, Fleet, virtual
+from tests.scenarios.crontabs import Crontabs
 from tests.setups import WITH_SERVERS, Containers, Guide, Split
 from tests.terminal import type_in
 
@@ -260,3 +261,22 @@ async def test_added_jobs_rule_repeats_no_start_that_a_restore_has_removed():
         await site.wait_until(140)
         assert (last.leads, list_starts(site)) == (True, [("bill", 0)])
         assert "outside-window" not in str(await list_skips(last, "bill"))
+
+
+@pytest.mark.parametrize("how", ["reload", "restart"])
+@pytest.mark.parametrize(
+    ("lines", "missed"),
+    [(["", "0 8 * * * echo copy"], []), (["0 8 * * * echo copy", "0 8 * * * echo new"], ["new"])],
+    ids=["shifted", "appended"],
+)
+@virtual
+async def test_added_jobs_rule_tells_a_new_line_of_a_crontab_from_a_shifted_one(lines, missed, how):
+    async with Crontabs(["0 8 * * * echo copy"], election="claims", state="shared", at=DUE - 30).running() as site:
+        old, new = await site.start("a"), await site.start("b")
+        await site.wait_until(-10)
+        new = await site.edit(new, lines, how)
+        await site.wait_until(10)
+        await old.stop()
+        await site.wait_until(20)
+        skipped = [command for name, command in site.commands["b"].items() if await list_skips(new, name)]
+        assert (site.ran, skipped) == (["copy"], missed)
