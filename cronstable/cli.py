@@ -1,11 +1,16 @@
 """The entry point of the command ``cronstable``. The commands belong to the daemon, and are imported on use."""
 
 import gc
+import os
 import sys
+lazy import zoneinfo
 lazy from importlib.util import find_spec
 
 from cronstable import __version__
+lazy from cronstable.system.tls.trust import share_trust_with_libraries
 lazy from cronstable_daemon.cli.main import run
+
+SYSTEM_ZONES = "/usr/share/zoneinfo"
 
 
 def main() -> int:
@@ -17,7 +22,18 @@ def main() -> int:
     # Imports and loading create many objects but little garbage. The daemon sets its own threshold once it has loaded.
     gc.set_threshold(100_000)
     skip_optional_imports()
+    prefer_system_zones()
+    share_trust_with_libraries()
     return run(arguments)
+
+
+def prefer_system_zones() -> None:
+    """Make the whole process look for a time zone in the system first, unless ``PYTHONTZPATH`` says where to look.
+
+    A Python with its own zones, such as conda-forge's, knows only those, and the system's updates do not reach them.
+    """
+    if "PYTHONTZPATH" not in os.environ and SYSTEM_ZONES not in zoneinfo.TZPATH:
+        zoneinfo.reset_tzpath([SYSTEM_ZONES, *zoneinfo.TZPATH])
 
 
 def skip_optional_imports() -> None:

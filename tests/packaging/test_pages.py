@@ -247,9 +247,11 @@ def test_the_readme_works_with_a_python_beside_the_older_one_of_the_system(shell
     (programs / "python3").symlink_to("/bin/false")
     shell.run(re.sub(r" /(opt|usr/local)/", rf" {tmp_path}/\1/", block.replace("sudo ", "")))
     shell.run(f"PATH='{programs}':$PATH", IN_HOME, f"cd '{REPO}'", INSTALL)
-    probe = "print(sys.base_prefix, ssl.get_default_verify_paths().openssl_cafile, zoneinfo.TZPATH[0])"
-    found = shell.run(f"~/.local/lib/cronstable/bin/python -c 'import ssl, sys, zoneinfo; {probe}'").split()
-    expected = [tmp_path / "opt/python3.15", "/etc/ssl/certs/ca-certificates.crt", "/usr/share/zoneinfo"]
-    assert list(map(os.path.realpath, found)) == list(map(os.path.realpath, expected))
+    prefix = (tmp_path / "opt/python3.15").resolve()
+    found = shell.run("~/.local/lib/cronstable/bin/python -c 'import sys; print(sys.base_prefix)'")
+    assert os.path.realpath(found.strip()) == str(prefix)
+    # micromamba follows a link when it updates or removes its files.
+    owned = [prefix / "share/zoneinfo", prefix / "ssl/cert.pem"]
+    assert [path for path in owned if not path.resolve().is_relative_to(prefix)] == []
     check_failover(shell, free_ports(2))
     assert "Traceback" not in shell.output

@@ -18,6 +18,13 @@ lazy import certifi
 UNKNOWN_ISSUER: Final = frozenset({2, 18, 19, 20, 21})
 """OpenSSL's codes for a certificate that leads to no trusted CA."""
 
+SYSTEM_BUNDLES: Final = (
+    "/etc/ssl/certs/ca-certificates.crt",  # Debian, Ubuntu, Alpine, Arch
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  # Red Hat, Fedora
+    "/etc/ssl/ca-bundle.pem",  # SUSE
+)
+"""Where a system keeps its CAs. A Python with its own OpenSSL, such as conda-forge's, knows only its own copy."""
+
 _UNUSABLE: Final = (FileNotFoundError, NotADirectoryError, IsADirectoryError, PermissionError, ssl.SSLError)
 """The errors for which a source is skipped. Others, such as the limit of open files, may be gone at the next try."""
 
@@ -33,15 +40,23 @@ def load_system_cas(*, with_certifi: bool = False) -> ssl.SSLContext:
     The context verifies the chain and the host name. This blocks. Raise ``OSError`` at the limit of open files.
     """
     context = _create_context(None, describe_cas(with_certifi=with_certifi))
-    # Loading a bundle again is slow. But OpenSSL ignores one that it cannot open, and a second try raises the error.
-    loaded = ssl.get_default_verify_paths().cafile if context.cert_store_stats()["x509"] else None
-    for path in _list_paths(with_certifi):
-        with suppress(*_UNUSABLE):
-            if os.path.isdir(path):
-                context.load_verify_locations(capath=path)
-            elif not (loaded and os.path.samefile(path, loaded)):
-                context.load_verify_locations(cafile=path)
+    _add_cas(context, with_certifi)
     return context
+
+
+def share_trust_with_libraries() -> None:
+    """Make the TLS contexts that libraries build for themselves follow the rules of ``load_system_cas``.
+
+    A context with the default CAs gets ours, and ``ssl.VERIFY_X509_STRICT`` has no effect. Chains and host names are
+    still verified. This affects the whole process, so only its entry point may call it, before it imports urllib3.
+    """
+
+    def load_default_certs(self: ssl.SSLContext, purpose: ssl.Purpose = ssl.Purpose.SERVER_AUTH) -> None:
+        _add_cas(self, with_certifi=False)
+
+    # Apprise takes no context, and builds its own in five places. Each gets the flag from this name.
+    ssl.VERIFY_X509_STRICT = ssl.VERIFY_DEFAULT  # type: ignore[misc]  # it is declared as final
+    ssl.SSLContext.load_default_certs = load_default_certs  # type: ignore[method-assign]  # ssl has no setting for it
 
 
 def load_ca_file(path: str) -> ssl.SSLContext:
@@ -88,7 +103,8 @@ def describe_cas(ca: str | None = None, *, with_certifi: bool = False) -> str:
 
 def _list_system_paths() -> list[str]:
     defaults = ssl.get_default_verify_paths()
-    return [os.path.realpath(path) for path in (defaults.openssl_cafile, defaults.openssl_capath)]
+    paths = (*SYSTEM_BUNDLES, defaults.openssl_cafile, defaults.openssl_capath)
+    return list(dict.fromkeys(map(os.path.realpath, paths)))
 
 
 def _read_variables(with_certifi: bool) -> Iterator[tuple[str, str]]:
@@ -108,6 +124,15 @@ def _list_paths(with_certifi: bool) -> list[str]:
     if with_certifi:
         paths.append(certifi.where())
     return list({os.path.realpath(path): path for path in paths}.values())
+
+
+def _add_cas(context: ssl.SSLContext, with_certifi: bool) -> None:
+    for path in _list_paths(with_certifi):
+        with suppress(*_UNUSABLE):
+            if os.path.isdir(path):
+                context.load_verify_locations(capath=path)
+            else:
+                context.load_verify_locations(cafile=path)
 
 
 def _list_files(with_certifi: bool) -> Iterator[Path]:
@@ -153,8 +178,10 @@ def _create_context(ca: str | None, description: str) -> ssl.SSLContext:
                     error.add_note(description)
                 raise
 
-    context = ssl.create_default_context(cafile=ca)
-    # The strict mode would refuse a private CA that has no key identifier.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    # Python's default context is strict too, and would refuse a private CA that has no key identifier.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    if ca:
+        context.load_verify_locations(cafile=ca)
     context.sslobject_class = Connection
     return context

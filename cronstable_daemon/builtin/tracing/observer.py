@@ -15,6 +15,7 @@ lazy from opentelemetry.trace import Span, StatusCode, set_span_in_context
 lazy from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from cronstable.api import Job, Observer, ObserverContext, Outcome, RunKey, RunRecord, Seconds
+lazy from cronstable.api import export_system_cas
 
 ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
 PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
@@ -60,7 +61,11 @@ def create_tracer(environ: Mapping[str, str], log: logging.Logger) -> RunSpans |
     session = Session()
     session.headers["Connection"] = "close"
     has_own_session = any(map(environ.get, CREDENTIAL_PROVIDERS))
-    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(session=None if has_own_session else session)))
+    exporter = OTLPSpanExporter(session=None if has_own_session else session)
+    if session.verify is True:  # No variable of the SDK names a CA, so requests would trust only those of certifi.
+        with suppress(OSError):
+            session.verify = export_system_cas(with_certifi=True)
+    provider.add_span_processor(BatchSpanProcessor(exporter))
     return RunSpans(provider, environ)
 
 
