@@ -7,7 +7,7 @@ would be merged with the site's own in ``sharedDefaults``, and would replace the
 import copy
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from email.utils import format_datetime, getaddresses
 from ipaddress import ip_address
@@ -43,7 +43,7 @@ lazy from cronstable.api import (
     load_system_cas,
     template_variables,
 )
-lazy from cronstable_daemon.builtin.smtp_errors import SmtpSession
+lazy from cronstable_daemon.builtin.smtp_errors import SmtpSession, may_come_from_starttls
 lazy from cronstable_daemon.builtin.templating import Templates, check_syntax, find_variables
 
 SMTP_TIMEOUT: Final[Seconds] = 30.0
@@ -62,16 +62,22 @@ _FILE_OR_COMMAND: Final = re.compile(r"""\s*"?[-/|.~$`\\]""")
 """The beginning of a path, a pipe, an option or a shell's variable."""
 _LOCAL_NAME: Final = re.compile(r"\w[\w.!%+=$-]*")
 
+type _Answer = tuple[dict[str, aiosmtplib.SMTPResponse], str]
+
 SCHEMA = reporter(
     "mail",
     "Report by mail. Needs `from` and `to`.",
     [{"from": "cron@example.org", "to": "ops@example.org", "smtpHost": "localhost"}],
     smtpHost=text(f"The mail server, or the path of a program such as `{SENDMAIL}`. Defaults to `localhost`."),
     smtpPort={"type": "integer", "minimum": 1, "maximum": 65535, "default": 25, "description": "The SMTP port."},
-    tls={"type": "boolean", "default": False, "description": "Connect with TLS (port 465)."},
+    tls={
+        "type": "boolean",
+        "description": "Connect with TLS. It is the default on port 465, without `starttls: true`.",
+    },
     starttls={
         "type": "boolean",
-        "description": "Upgrade to TLS with STARTTLS (port 587). By default, only a login to another machine does.",
+        "description": "Upgrade to TLS with STARTTLS. By default, a login to another machine does, and mail without a "
+        "login tries it on port 587.",
     },
     validate_certs={"type": "boolean", "default": True, "description": "Check the server's certificate."},
     html={"type": "boolean", "default": False, "description": "Treat `body` as HTML and escape the values in it."},
@@ -96,6 +102,7 @@ class MailSettings(Struct, frozen=True):
 
     ``is_of_owner``: sendmail runs as the job's user. ``protects_login``: a login turns STARTTLS on.
     ``is_away``: this node is not the job's own server.
+    ``tries_starttls``: mail without a login tries STARTTLS, and goes in the clear if that fails.
     """
 
     sender: str
@@ -112,6 +119,7 @@ class MailSettings(Struct, frozen=True):
     is_of_owner: bool = False
     protects_login: bool = False
     is_away: bool = False
+    tries_starttls: bool = False
 
     @property
     def uses_sendmail(self) -> bool:
@@ -119,7 +127,7 @@ class MailSettings(Struct, frozen=True):
 
     @property
     def may_encrypt(self) -> bool:
-        return self.tls or self.starttls or self.protects_login
+        return self.tls or self.starttls or self.protects_login or self.tries_starttls
 
 
 @hookimpl
@@ -177,20 +185,25 @@ def parse(section: Section) -> MailSettings | None:
     if "password" in section:
         password = SecretSource.of(section["password"]) or SecretSource("")
     server = str(section.get("smtpHost") or "localhost")
-    has_chosen = section.get("tls") is True or section.get("starttls") is not None
+    starttls = section.get("starttls") is True
+    tls = section.get("tls")
+    if tls is None:
+        tls = port == 465 and not starttls
+    has_chosen = tls is True or section.get("starttls") is not None
     return MailSettings(
         sender=str(section["from"]),
         receivers=receivers,
         server=server,
         port=port if isinstance(port, int) else 25,
-        tls=section.get("tls") is True,
-        starttls=section.get("starttls") is True,
+        tls=tls is True,
+        starttls=starttls,
         validate_certs=section.get("validate_certs") is not False,
         html=section.get("html") is True,
         username=username if isinstance(username, str) and username else None,
         password=password,
         templates=texts,
         protects_login=bool(username) and not has_chosen and not _is_local(server),
+        tries_starttls=port == 587 and not has_chosen,
     )
 
 
@@ -256,7 +269,7 @@ def check(settings: MailSettings) -> Iterator[Problem]:
     elif port in (25, 587) and settings.tls:
         hint = "set `starttls: true` in place of `tls`, or `smtpPort: 465`"
         yield advise("tls", f"port {port} does not begin with TLS", hint)
-    elif port == 587 and not settings.may_encrypt:
+    elif port == 587 and _stays_in_clear(settings):
         yield advise("smtpPort", "port 587 expects STARTTLS, and `starttls` is off", "set `starttls: true`")
     if settings.username is not None and settings.password is None:
         yield advise("username", "logs in with an empty password", "add `password`, or remove `username`")
@@ -264,6 +277,12 @@ def check(settings: MailSettings) -> Iterator[Problem]:
         return
     if settings.username is None:
         yield advise("password", "has no effect without `username`", "add `username`")
+
+
+def _stays_in_clear(settings: MailSettings) -> bool:
+    if settings.tries_starttls and settings.username is not None:
+        return not settings.protects_login
+    return not settings.may_encrypt
 
 
 def list_variables(settings: MailSettings) -> Iterator[str]:
@@ -410,8 +429,9 @@ class Mail:
         if settings.protects_login:
             starttls = login is not None
         session = SmtpSession(f"{settings.server}:{settings.port}", settings.tls, starttls, login)
-        try:
-            replies, words = await aiosmtplib.send(
+
+        async def submit(*, start_tls: bool | None) -> _Answer:
+            return await aiosmtplib.send(
                 mail,
                 sender=getaddresses([settings.sender])[0][1],
                 recipients=list(self._recipients),
@@ -420,13 +440,19 @@ class Mail:
                 username=username,
                 password=password if username is not None else None,
                 use_tls=settings.tls,
-                start_tls=starttls,
+                start_tls=start_tls,
                 validate_certs=settings.validate_certs,
                 tls_context=self._tls,
                 timeout=SMTP_TIMEOUT,
                 # Without this, the library does a blocking DNS lookup on the event loop.
                 local_hostname=_get_domain(settings.sender),
             )
+
+        try:
+            if settings.tries_starttls and login is None:
+                replies, words = await self._try_starttls(submit, session)
+            else:
+                replies, words = await submit(start_tls=starttls)
             refused = {address: (reply.code, reply.message) for address, reply in replies.items()}
         except aiosmtplib.SMTPRecipientsRefused as error:
             refused = {each.recipient: (each.code, each.message) for each in error.recipients}
@@ -436,6 +462,16 @@ class Mail:
         if refused or self._refusals:
             raise self._describe_refusals(session, refused)
         return f'{session.address} took the mail for {", ".join(self._recipients)}: "{session.quote(words)}"'
+
+    async def _try_starttls(self, submit: Callable[..., Awaitable[_Answer]], session: SmtpSession) -> _Answer:
+        """Use STARTTLS if the server offers it. Many relays have a certificate that nobody trusts, so it may fail."""
+        try:
+            return await submit(start_tls=None)
+        except (aiosmtplib.SMTPException, OSError) as error:
+            if not may_come_from_starttls(error):
+                raise
+            self._host.log.warning("mail: trying again without STARTTLS: %s", session.describe_error(error))
+        return await submit(start_tls=False)
 
     def _describe_refusals(self, session: SmtpSession, refused: Mapping[str, tuple[int, str]]) -> NotDelivered:
         """Return the error for refused recipients. Only those with a temporary code are tried again."""

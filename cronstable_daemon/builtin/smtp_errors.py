@@ -29,6 +29,14 @@ _MICROSOFT_REFUSALS: Final = {
 """By the code and the enhanced status code of a reply."""
 
 
+def may_come_from_starttls(error: Exception) -> bool:
+    """Return False for an error that surely comes before or after STARTTLS."""
+    if isinstance(error, aiosmtplib.SMTPConnectError):
+        return isinstance(error.__cause__, ssl.SSLError)
+    refusals = (aiosmtplib.SMTPSenderRefused, aiosmtplib.SMTPRecipientsRefused, aiosmtplib.SMTPDataError)
+    return not isinstance(error, refusals)
+
+
 class SmtpSession(Struct, frozen=True):
     """The settings of one connection that explain its failures. ``login`` is the user name and the password."""
 

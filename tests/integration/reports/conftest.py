@@ -199,13 +199,13 @@ def mail_server(
     """``mail_server(starttls=..., tls=..., login=...)``: a server on a port of the loopback address."""
     controllers: list[Controller] = []
 
-    def start(*, starttls: bool = False, tls: bool = False, login: bool = False) -> MailServer:
+    def start(*, starttls: bool = False, tls: bool = False, login: bool = False, is_strict: bool = True) -> MailServer:
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         authority[0].issue_cert("localhost", "127.0.0.1").configure_cert(context)
         server = MailServer()
         options: dict[str, Any] = {}
         if starttls:
-            options |= {"tls_context": context, "require_starttls": True}
+            options |= {"tls_context": context, "require_starttls": is_strict}
         if login:
             # aiosmtpd recognizes only STARTTLS as TLS, and warns without it.
             options |= {"authenticator": server.authenticate, "auth_required": not tls, "auth_require_tls": not tls}

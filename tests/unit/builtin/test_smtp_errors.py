@@ -118,8 +118,12 @@ async def test_a_closed_port_is_named(fail):
         ({"smtpHost": "localhost.test", **LOGIN}, True),
         ({"smtpHost": "mail.test", **LOGIN, "starttls": False}, False),
         ({"smtpHost": "mail.test", **LOGIN, "tls": True}, False),
-        ({"smtpHost": "mail.test", **LOGIN, "password": {"value": ""}}, False),
-        ({"smtpHost": "mail.test"}, False),
+        ({"smtpHost": "mail.test", **LOGIN, "password": {"value": ""}}, None),  # None uses it if it is offered.
+        ({"smtpHost": "mail.test"}, None),
+        ({"smtpHost": "mail.test", "starttls": False}, False),
+        ({"smtpHost": "mail.test", "smtpPort": 25}, False),
+        ({"smtpHost": "mail.test", "smtpPort": 465, **LOGIN}, False),
+        ({"smtpHost": "mail.test", "smtpPort": 465, **LOGIN, "tls": False}, True),
         ({"smtpHost": "::1", **LOGIN}, False),
         ({"smtpHost": "localhost", **LOGIN}, False),
     ],
@@ -134,4 +138,4 @@ async def test_a_login_to_another_machine_uses_starttls(fail, monkeypatch, keys,
     monkeypatch.setattr(aiosmtplib, "send", send)
     monkeypatch.setattr(ssl.SSLCertVerificationError, "verify_message", "expired", raising=False)
     assert (await fail(587, **keys)).retry
-    assert asked == [starttls]
+    assert asked == ([None, False] if starttls is None else [starttls])
