@@ -402,9 +402,10 @@ class JobSetSnapshots:
             snapshot = replace(snapshot, pinned_stopped_at=stopped_at)
         else:
             snapshot = replace(snapshot, stopped_at=stopped_at)
-        # Another node may have replaced the common snapshot, so a stopping daemon always writes.
+        # Another node may have replaced the common snapshot, so a stopping daemon always writes. The time of its last
+        # snapshot also shows the next daemon that the stop is recent.
         content = (self._state.policy, self._loaded.stopping, replace(snapshot, at=0.0))
-        if content == self._written:
+        if content == self._written and stopped_at is None:
             return True
         record = snapshot.encode()
         self._written_at = snapshot.at

@@ -182,14 +182,17 @@ class AlertSender(RunObserver):
             is_spread = policy.after_failures > 1 and not self._state.shared and not is_every_node(job)
             rows = self._gate.list_rows(job) if is_spread else ()
             earlier = [each for each in rows if each.finished_at <= record.finished_at]
+            earlier = [each for each in earlier if not self._is_excused(job, each)]
             known = count_failed(earlier, with_missed=policy.on_missed, needs_time=self._needs_time(job))
             is_final = event == "onPermanentFailure"
-            was_told = bool(incident.messages)
-            if is_final and not was_told:
-                # The failure may have been counted before its retries ended, so it must stay the latest row.
-                incident = replace(note_missed(incident, self._list_excused_rows(job)), run=incident.run)
-            incident = add_failure(incident, row, job.options, policy, self._now(), final=is_final, known=known)
-            return tell_failure_after_misses(incident, policy, self._now()) if is_final and was_told else incident
+            counted = add_failure(incident, row, job.options, policy, self._now(), final=is_final, known=known)
+            if incident.messages:
+                return tell_failure_after_misses(counted, policy, self._now()) if is_final else counted
+            if not (is_final or counted.messages):
+                return counted  # A retry may still make up for the excused misses.
+            # The failure may have been counted before its retries ended, so the latest row stays.
+            incident = replace(note_missed(incident, self._list_excused_rows(job)), run=incident.run)
+            return add_failure(incident, row, job.options, policy, self._now(), final=is_final, known=known)
 
         self._submit(job, change, record)
 

@@ -34,7 +34,7 @@ class ExcusedMissWatch(RunObserver):
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
-        self._jobs: set[str] = set()
+        self._jobs: dict[str, None] = {}  # an ordered set of names
         self._woken = EventWakeup()
 
     def on_missed(self, job: Job, record: RunRecord) -> None:
@@ -42,7 +42,7 @@ class ExcusedMissWatch(RunObserver):
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         if any(row.skip_cause in EXCUSES for row in rows):
-            self._jobs.add(job)
+            self._jobs[job] = None
             self._woken.set()
 
     async def run(self) -> None:
@@ -51,7 +51,7 @@ class ExcusedMissWatch(RunObserver):
             await self._woken.wait()
             while self._jobs:
                 await self._clock.sleep(CHECK_INTERVAL)
-                self._jobs = set(filter(self._check, tuple(self._jobs)))
+                self._jobs = dict.fromkeys(filter(self._check, tuple(self._jobs)))
             self._woken.clear()
 
     def _check(self, name: str) -> bool:

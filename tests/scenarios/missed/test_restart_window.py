@@ -1,16 +1,18 @@
 """Within ``state.catchUpWindow``, a single daemon starts what fell due during an orderly restart or a freeze."""
 
 import math
+from collections import Counter
 from contextlib import asynccontextmanager
 
 import anyio
 import pytest
 
 from cronstable.api import Pause, StartRun, StoreUnavailable
-from tests.daemons import DUE, virtual
+from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.missed.world import Machine, World, job
 from tests.terminal import type_in
 
+ALERT = {"alert": REPORT}
 NIGHTLY = job("1 8 * * *")
 LONG = job("@manual", name="long")
 
@@ -41,6 +43,10 @@ class Site(World):
     async def start_at(self, second, wait=20):
         await self.wait_until(second)
         return await self.start(wait=wait)
+
+    async def restart(self, node):
+        await node.stop()
+        return await self.start(wait=5)
 
     async def freeze(self, node, since, until, wait=8):
         await self.wait_until(since)
@@ -81,11 +87,11 @@ async def test_a_stop_that_waits_for_a_long_run_costs_no_other_job_its_night(end
 
 
 CASES = {
-    "every time": (job(), 200, [60, 120, 180], []),
-    "Queue": (job(concurrencyPolicy="Queue"), 200, [60, 120, 180], []),
+    "only the newest": (job(), 200, [180], [(60, 2, "coalesced")]),
+    "Queue": (job(concurrencyPolicy="Queue"), 200, [180], [(60, 2, "coalesced")]),
     "Forbid": (job(concurrencyPolicy="Forbid"), 200, [180], [(60, 2, "coalesced")]),
     "Replace": (job(concurrencyPolicy="Replace"), 200, [180], [(60, 2, "coalesced")]),
-    "a deadline": (job(startingDeadlineSeconds=100), 200, [120, 180], [(60, 1, "downtime")]),
+    "a deadline": (job(startingDeadlineSeconds=100), 200, [180], [(60, 2, "coalesced")]),
     "onMissed decides alone": (job(onMissed="run-once"), 200, [180], [(60, 2, "downtime")]),
     "a long stop": (job(), 620, [], [(60, 10, "downtime")]),
 }
@@ -108,7 +114,7 @@ async def test_a_time_is_missed_if_the_stop_has_waited_for_longer_than_the_windo
         site.lasts = 1
         await node.stop()
         node = await site.start(wait=10)
-        assert (node.caught_up, await read_skips(node)) == ([120, 180], [(60, 1, "downtime")])
+        assert (node.caught_up, await read_skips(node)) == ([180], [(60, 2, "downtime")])
 
 
 @virtual
@@ -165,34 +171,199 @@ async def test_a_pause_at_the_time_or_at_the_restart_skips_it(paused_at, until):
         assert [start.job for start in site.starts] == ["long"]
 
 
+CHILD = {"name": "child", "command": "true", "after": "job", **ALERT}
+CHAINS = {
+    "the same times": (job(), CHILD, [180], [180]),
+    "a parent with run-all": (job(onMissed="run-all"), CHILD, [60, 120, 180], [60, 120, 180]),
+    "a child with run-all": (job(), CHILD | {"onMissed": "run-all"}, [60, 120, 180], [60, 120, 180]),
+    "a nightly child": (job(), CHILD | {"schedule": "2 8 * * *"}, [120, 180], [120]),
+    "a child for failures": (job(), CHILD | {"after": [{"job": "job", "when": "failure"}]}, [180], []),
+}
+
+
+@pytest.mark.parametrize("case", CHAINS)
 @virtual
-async def test_a_child_follows_its_late_parent():
-    async with Site({"name": "child", "command": "true", "after": "job"}, job()).stopped() as site:
+async def test_a_chain_starts_the_times_that_it_needs_and_sends_nothing(case):
+    parent, child, parent_times, child_times = CHAINS[case]
+    async with Site(child, parent | ALERT).stopped() as site:
         site.lasts = 5
-        await site.start_at(130, wait=30)
+        node = await site.start_at(190, wait=45)
         late = [(start.job, start.at - DUE) for start in site.starts if start.at > DUE]
-        assert sorted(late) == [("child", 60), ("child", 120), ("job", 60), ("job", 120)]
-        assert all(late.index(("job", at)) < late.index(("child", at)) for at in (60, 120))
+        assert sorted(late) == [*(("child", at) for at in child_times), *(("job", at) for at in parent_times)]
+        assert all(late.index(("job", at)) < late.index(("child", at)) for at in child_times)
+        assert (await type_in(node, "audit --to-repair")).code == 0
+        assert site.messages == []
 
 
 @virtual
-async def test_the_late_runs_of_a_job_take_turns_and_a_stop_records_the_rest():
-    async with Site(job()).stopped() as site:
-        site.lasts = 15
-        node = await site.start_at(190)
-        assert [round(start.when - DUE) for start in site.starts] == [0, 190, 205]
+async def test_a_time_that_a_nightly_child_needs_is_told_at_once_if_it_cannot_start():
+    async with Site(CHILD | {"schedule": "2 8 * * *"}, job(concurrencyPolicy="Forbid", **ALERT)).stopped() as site:
+        await site.start_at(190)
+        assert list_told(site)[0] == ("job", "failing", 2)
+
+
+# -- what is told of the older times ----------------------------------------------------------------------------------
+
+THRICE = job("1-3 8 * * *", **ALERT)
+
+
+def list_told(site):
+    return [(each.job.name, each.alert.kind, each.alert.missed) for each in site.messages]
+
+
+@asynccontextmanager
+async def after_gap(site, gap):
+    """Let the daemon be away from second 10 to second 200."""
+    async with site.running():
+        node = await site.start()
+        if gap == "freeze":
+            await site.freeze(node, 10, 200)
+        else:
+            await site.wait_until(10)
+            await node.stop()
+            node = await site.start_at(200, wait=8)
+        yield node
+
+
+@pytest.mark.parametrize("gap", ["restart", "freeze"])
+@pytest.mark.parametrize("keys", [{}, {"onMissed": "run-once"}, {"skipExitCodes": [1]}], ids=str)
+@virtual
+async def test_the_older_times_send_nothing_if_the_next_run_goes_well(gap, keys):
+    site = Site(THRICE | keys)
+    site.failing = {"job"} if "skipExitCodes" in keys else set()
+    async with after_gap(site, gap) as node:
+        assert (await type_in(node, "audit --to-repair")).code == 0
+        assert (await type_in(node, "health --strict")).code == 0
+        assert "missed" in (await type_in(node, "audit --since 1h")).text
+        node = await site.restart(node)
+        site.clock.step_wall(4000)
+        await anyio.sleep(60)
+        assert (site.list_times(), site.messages) == ([180], [])
+
+
+@pytest.mark.parametrize("gap", ["restart", "freeze"])
+@pytest.mark.parametrize("after_failures", [1, 3])
+@virtual
+async def test_a_next_run_that_fails_tells_of_the_older_times_in_its_one_message(gap, after_failures):
+    site = Site(THRICE | {"alert": {"afterFailures": after_failures, **REPORT}})
+    site.failing = {"job"}
+    async with after_gap(site, gap) as node:
+        await site.restart(node)
+        site.clock.step_wall(4000)
+        await anyio.sleep(400)
+        assert list_told(site) == [("job", "failing", 2)]
+
+
+@virtual
+async def test_a_retry_that_succeeds_makes_up_for_the_older_times():
+    site = Site(THRICE | {"onFailure": {"retry": {"maximumRetries": 1, "initialDelay": 30}}})
+    site.failing = {"job"}
+    async with after_gap(site, "restart"):
+        site.failing = set()
+        await anyio.sleep(60)
+        assert (site.list_times(), site.messages) == ([180, 180], [])
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("fate", ["cancelled", "paused"])
+@virtual
+async def test_the_older_times_are_told_if_no_run_makes_up_for_them(fate, restarts):
+    site = Site(THRICE)
+    site.lasts = math.inf
+    async with after_gap(site, "restart") as node:
+        await type_in(node, "cancel job")
+        if restarts:
+            node = await site.restart(node)
+        await anyio.sleep(60)
+        assert site.messages == []
+        if fate == "paused":
+            await node.do(Pause("job", DUE + 1000))
+        else:
+            site.clock.step_wall(3600)
+        await anyio.sleep(30)
+        assert list_told(site) == [("job", "failing", 2)]
+        await site.restart(node)
+        await anyio.sleep(400)
+        assert len(site.messages) == 1
+
+
+@virtual
+async def test_the_older_times_are_told_after_an_hour_if_the_next_run_hangs():
+    site = Site(THRICE)
+    site.lasts = math.inf
+    async with after_gap(site, "freeze"):
+        site.clock.step_wall(3600)
+        await anyio.sleep(30)
+        assert list_told(site) == [("job", "failing", 2)]
+
+
+@virtual
+async def test_a_freeze_that_outlasts_the_window_is_told_at_once():
+    async with after_gap(Site(THRICE, window=100), "freeze") as node:
+        assert list_told(node.fleet)[0] == ("job", "failing", 2)
+
+
+# -- the places -------------------------------------------------------------------------------------------------------
+
+CROWD = [job(f"{59 - number} 1 8 * * * *", name=f"j{number}", **ALERT) for number in range(40)]
+
+
+def count_starts(site):
+    """Return how many runs have started in each ten seconds."""
+    return Counter(int(start.when - DUE) // 10 * 10 for start in site.starts if start.job.startswith("j"))
+
+
+@pytest.mark.parametrize("gap", ["restart", "freeze"])
+@pytest.mark.parametrize(("lasts", "step"), [(20, 20), (500, 60)])
+@virtual
+async def test_late_starts_go_oldest_first_and_sixteen_at_a_time(gap, lasts, step):
+    pooled = job("2 8 * * *", name="pooled", pool="db")
+    site = Site(*CROWD, pooled, job("30 3 8 * * * *", name="on-time"))
+    site.sections["pools"] = {"db": {"limit": 1}}
+    site.lasts = lasts
+    async with after_gap(site, gap):
+        await site.wait_until(340)
+        assert count_starts(site) == {200: 16, 200 + step: 16, 200 + 2 * step: 8}
+        assert [start.at - DUE for start in site.starts if start.job.startswith("j")] == [*range(80, 120)]
+        others = {start.job: int(start.when - DUE) // 10 * 10 for start in site.starts if start.job[0] != "j"}
+        assert (others, site.messages) == ({"pooled": 200, "on-time": 210}, [])
+
+
+@virtual
+async def test_a_waiting_time_gives_way_to_the_next_one_or_to_its_deadline():
+    site = Site(*CROWD, job("3,4 8 * * *", **ALERT), job("3 8 * * *", name="urgent", startingDeadlineSeconds=40))
+    site.lasts = 70
+    async with after_gap(site, "restart") as node:
         assert "still waits" in (await type_in(node, "rerun job --scheduled-at 08:03")).text
-        await node.stop()
-        assert await read_skips(await site.start(wait=5)) == [(180, 1, "wait-abandoned")]
-        assert site.list_times() == [0, 60, 120]
+        await site.wait_until(241)
+        assert (site.list_times(), await read_skips(node)) == ([240], [(180, 1, "coalesced")])
+        await site.wait_until(340)
+        assert await read_skips(node, "urgent") == [(180, 1, "starting-deadline")]
+        assert site.messages == []
 
 
+@pytest.mark.parametrize("state", ["local", "shared"])
+@pytest.mark.parametrize("end", ["stop", "handover", "long stop", "crash"])
 @virtual
-async def test_a_deadline_that_passes_while_a_time_waits_for_its_turn_skips_it():
-    async with Site(job(startingDeadlineSeconds=70)).stopped() as site:
-        site.lasts = 80
-        node = await site.start_at(185, wait=90)
-        assert (node.caught_up, await read_skips(node)) == ([120], [(60, 1, "downtime"), (180, 1, "starting-deadline")])
+async def test_the_next_daemon_starts_what_still_waits_or_tells_of_it(end, state):
+    site = Site(*CROWD, state=state)
+    site.lasts = 20
+    async with after_gap(site, "restart") as node:
+        if end == "crash":
+            node.kill()
+        elif end == "handover":
+            node.request_stop()
+            await anyio.sleep(2)
+        else:
+            await node.stop()
+        site.clock.step_wall(700 if end == "long stop" else 0)
+        node = await site.start(wait=10)
+        is_lost = end in ("long stop", "crash")
+        assert len(site.starts) == (16 if is_lost else 32)
+        await site.restart(node)
+        await anyio.sleep(30)
+        assert sorted(start.at - DUE for start in site.starts) == [*range(80, 96 if is_lost else 120)]
+        assert sum(missed for _, _, missed in list_told(site)) == (24 if is_lost else 0)
 
 
 @virtual
