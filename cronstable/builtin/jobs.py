@@ -47,7 +47,7 @@ _PARAM_KEYS: Final = {
     "secret": define(
         "boolean",
         "If true, the value is never shown or stored, and `default` is optional. A parameter without `choices` is "
-        "secret by default if its name has `password`, `secret` or `token`, and its runner allows secrets.",
+        "secret by default if it looks like a password, a token or an API key, and its runner allows secrets.",
         True,
     ),
 }

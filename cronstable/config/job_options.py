@@ -28,7 +28,7 @@ from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.hints import REPORTING_KEYS
 from cronstable.plugin.manager import Plugins
 from cronstable.system.text_files import read_leniently
-lazy from cronstable.config.validation.params import check_declarations
+lazy from cronstable.config.validation.params import check_declarations, note_possible_secrets
 
 DROPPABLE_LISTS: Final = ("except", "tags")
 """The job keys whose inherited list ``[]`` drops."""
@@ -207,6 +207,7 @@ class OptionsBuilder(Struct):
         problems += check_skip_codes(options)
         if options.params:
             problems += check_declarations(options.params)
+            problems += note_possible_secrets(options)
         if options.on_nodes and options.cluster_policy is not ClusterPolicy.EVERY_NODE:
             message = f"needs `clusterPolicy: EveryNode`, because with `{options.cluster_policy}` any node may lead"
             hint = (

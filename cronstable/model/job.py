@@ -1,6 +1,5 @@
 """A configured job, after defaults, includes and interpolation are applied. ``job_keys.py`` declares its keys."""
 
-import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -19,6 +18,7 @@ from cronstable.model.policies import (
     read_alert_policy,
     read_retry_policy,
 )
+lazy from cronstable.model.secret_names import is_certain_secret
 
 type Json = None | bool | int | float | str | list[Json] | dict[str, Json]
 """Any JSON value, such as a part of a validated configuration."""
@@ -30,7 +30,6 @@ SECRET_SOURCES = frozenset({"value", "fromFile", "fromEnvVar"})
 """The keys of a mapping that configures a secret."""
 
 _NO_KEYS: Final[Mapping[str, Json]] = MappingProxyType({})
-_SECRET_PARAM_NAME: Final = re.compile("password|secret|token", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,7 +214,7 @@ class JobOptions:
             return bool(param["secret"])
         if "choices" in param:
             return False  # The file shows each value.
-        return self.hides_params_by_name and _SECRET_PARAM_NAME.search(name) is not None
+        return self.hides_params_by_name and is_certain_secret(name, param.get("default", ""))
 
     def mask_params(self, values: Iterable[tuple[str, str]]) -> tuple[tuple[str, str], ...]:
         """Return the (name, value) pairs with a placeholder for each secret value."""

@@ -8,6 +8,7 @@ from typing import Any, Final
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import JobOptions
 from cronstable.model.runs import Params
+from cronstable.model.secret_names import is_secret_variable
 
 MAX_BYTES: Final = 2048
 """The size limit of all names and values of a run, as JSON. A waiting retry must fit into the claim log."""
@@ -61,6 +62,17 @@ def check_declarations(declared: Mapping[str, Mapping[str, Any]]) -> Iterator[Pr
     if (size := _measure({name: param.get("default", "") for name, param in declared.items()})) > MAX_BYTES:
         message = f"the names and defaults take {size} bytes as JSON, and the limit is {MAX_BYTES}"
         yield Problem(("params",), message, hint="keep long values in a file, and pass its name")
+
+
+def note_possible_secrets(options: JobOptions) -> Iterator[Problem]:
+    """Yield a note for each parameter that is shown and stored, although a variable like it would be masked."""
+    if not options.hides_params_by_name:
+        return  # Its runner refuses `secret: true`.
+    for name, param in options.params.items():
+        is_decided = "secret" in param or "choices" in param or name in options.secret_params
+        if not is_decided and is_secret_variable(name, param.get("default", "")):
+            message = f"{name} may be a secret, but its values are shown and stored"
+            yield Problem(("params", name), message, Severity.NOTE, hint="write `secret: true` or `secret: false`")
 
 
 def check_arguments(declared: Iterable[str], arguments: Sequence[str]) -> Iterator[Problem]:

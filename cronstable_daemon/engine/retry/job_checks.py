@@ -5,7 +5,7 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.decision import Reason, Verdict
-from cronstable.model.job import Job
+from cronstable.model.job import MASK, Job
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import Params
 from cronstable_daemon.engine.gate.gate import Gate
@@ -43,7 +43,9 @@ class JobChecks:
         """Return True if the configured ``job`` can repeat the run that a stored attempt follows."""
         # Version 2.10 stores no line key.
         line_key = planned.line_key or self._loaded.names.lines.find_key(job.name, planned.armed_at)
-        return self._is_same_work(job, planned.params, line_key)
+        # A value that was not stored is no edit. The retry is given up for that reason when it is resumed.
+        stored = tuple((name, value) for name, value in planned.params if value != MASK)
+        return self._is_same_work(job, stored, line_key)
 
     def _is_same_work(self, job: Job, params: Params, line_key: str | None) -> bool:
         return takes_params(job.options, params) and self._loaded.names.lines.is_same_or_edited(job.name, line_key)

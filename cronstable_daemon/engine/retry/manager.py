@@ -8,7 +8,7 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason
-from cronstable.model.job import Job, has_masked_param
+from cronstable.model.job import MASK, Job
 from cronstable.model.job_state import may_settle
 from cronstable.model.results import is_rerun, stands_for
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RowKind, RunKey, RunRecord, Trigger
@@ -316,7 +316,7 @@ class RetryManager(RunObserver):
         is_in_doubt = record.claimed_from is None or not self._job_checks.is_owner(job)
         self._saved.adopt(job, record, is_stored=is_stored, is_in_doubt=is_in_doubt)
         self._sequences.resume(job, failed, Resumed(first, find_policy(job, planned), planned.attempt, delay))
-        if has_masked_param(job.options, first.params):
+        if MASK in dict(first.params).values():
             self._sequence_ending.end(name, EndReason.SECRETS_GONE)
         elif self._loaded.stopping:
             self._sequence_ending.end(name, EndReason.STOPPING)

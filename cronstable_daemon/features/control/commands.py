@@ -149,9 +149,9 @@ class CommandExecutor(RunObserver):
             return params
         options = job.options
         secrets = tuple((name, value) for name, value in params if name in options.secret_params)
-        for name, value in secrets:
-            if value == MASK:
-                return Refused(f"parameter {name} is secret and was not kept; give its value again", invalid=True)
+        for name, value in params:
+            if value == MASK:  # It comes from a stored row. The parameter may have ceased to be secret since.
+                return Refused(f"parameter {name} was secret and was not kept; give its value again", invalid=True)
         given = []
         for name, value in command.params:
             if name not in options.secret_params or (name, value) in secrets:

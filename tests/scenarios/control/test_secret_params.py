@@ -74,9 +74,33 @@ async def test_a_retry_without_the_value_is_given_up_and_reported(election, move
         assert "secret parameters" in (await nodes[-1].read_rows())[0].fail_reason
 
 
+@pytest.mark.parametrize("was_secret", [True, False])
 @virtual
-async def test_the_placeholder_of_an_earlier_run_is_refused():
-    async with Printing(JOB).running() as fleet:
+async def test_a_stored_retry_whose_parameter_changes_its_status_never_runs_with_the_placeholder(was_secret):
+    before, after = (
+        JOB | {"params": {"OTP": {"default": "", "secret": each}}} for each in (was_secret, not was_secret)
+    )
+    async with Printing(before, state="shared").running() as fleet:
+        node = await fleet.start("a", wait=5)
+        await node.do(StartRun("job", params=GIVEN))
+        await anyio.sleep(5)
+        await node.stop()
+        fleet.jobs = [after]
+        node = await fleet.start("a")
+        await anyio.sleep(200)
+        assert [start.env["OTP"] for start in fleet.starts] == ["given-4711"] * (1 if was_secret else 3)
+        last = fleet.messages[-1]
+        assert last.event == "onPermanentFailure"
+        if was_secret:
+            assert node.logged("had its secret parameters")
+        else:
+            assert last.record.stderr == "[redacted] [redacted]\n"
+
+
+@pytest.mark.parametrize("is_still_secret", [True, False])
+@virtual
+async def test_the_placeholder_of_an_earlier_run_is_refused(is_still_secret):
+    async with Printing(JOB | {"params": {"OTP": {"default": "", "secret": is_still_secret}}}).running() as fleet:
         outcome = await (await fleet.start()).do(StartRun("job", params=(("OTP", "[redacted]"),)))
         assert (outcome.invalid, "give its value again" in outcome.reason, fleet.starts) == (True, True, [])
 
