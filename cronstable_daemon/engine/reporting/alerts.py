@@ -187,7 +187,9 @@ class AlertSender(RunObserver):
             is_final = event == "onPermanentFailure"
             counted = add_failure(incident, row, job.options, policy, self._now(), final=is_final, known=known)
             if incident.messages:
-                return tell_failure_after_misses(counted, policy, self._now()) if is_final else counted
+                is_told = incident.sent_at >= record.finished_at and bool(self.list_excused(job))  # as below
+                is_news = is_final and not is_told
+                return tell_failure_after_misses(counted, policy, self._now()) if is_news else counted
             if not (is_final or counted.messages):
                 return counted  # A retry may still make up for the excused misses.
             # The failure may have been counted before its retries ended, so the latest row stays.
