@@ -21,13 +21,17 @@ def _find_boot_clock() -> int | None:
 _BOOT_CLOCK = _find_boot_clock()
 
 
+def read_boot_clock() -> Seconds:
+    """Read the seconds since the kernel's boot, from which /proc counts the start of a process."""
+    return time.clock_gettime(_BOOT_CLOCK) if _BOOT_CLOCK is not None else time.monotonic()
+
+
 class SystemClock:
     """The clocks of this machine."""
 
     def now(self) -> Instant:
         """Read the wall clock and the boot clock."""
-        boot = time.clock_gettime(_BOOT_CLOCK) if _BOOT_CLOCK is not None else time.monotonic()
-        return Instant(wall=time.time(), boot=boot)
+        return Instant(boot=read_boot_clock(), wall=time.time())
 
     async def sleep(self, seconds: Seconds) -> None:
         """Sleep on the event loop's clock. It stops during suspend, so callers must read the time again."""

@@ -7,6 +7,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from cronstable.system.clock import read_boot_clock
+
 _NAMES: Final = ("cron", "crond")
 _AWAKE_STATES: Final = ("R", "S", "D")
 _START_FIELD: Final = 19
@@ -31,7 +33,7 @@ class CronProcess(Struct, frozen=True):
 def list_cron_processes(now: float) -> list[CronProcess]:
     """Return the cron daemons that this user may inspect. ``now`` is the Unix time. This blocks."""
     found = []
-    booted_at = now - float(Path("/proc/uptime").read_text().split()[0])
+    booted_at = now - read_boot_clock()  # In LXC, /proc/uptime counts from the container's start instead.
     for pid in filter(str.isdecimal, os.listdir("/proc")):
         with suppress(OSError):  # The process has ended, or is not ours to inspect.
             if _is_cron(folder := Path("/proc", pid)) and (process := _read_process(folder, booted_at)):

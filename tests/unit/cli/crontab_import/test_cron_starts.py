@@ -3,10 +3,11 @@
 import os
 import time
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 
-from cronstable_daemon.system_cron import accounts, starts
+from cronstable_daemon.system_cron import accounts, processes, starts
 from cronstable_daemon.system_cron.duplicates import find_duplicates
 from cronstable_daemon.system_cron.processes import CronProcess
 from tests.unit.cli.crontab_import.machines import ALPINE, CRONIE, DEBIAN, SPOOL, as_root
@@ -108,3 +109,12 @@ def test_an_edit_in_place_counts_once_cron_has_read_it(is_started, server, at, s
 
     started_at = at - 1 if is_restarted else 0
     assert is_started(LINE, SYSTEMS[system], then=hide_edit, at=at + later, started_at=started_at) == expected
+
+
+def test_the_start_of_cron_does_not_depend_on_the_uptime_of_a_container(monkeypatch):
+    monkeypatch.setattr(processes, "_is_cron", lambda folder: folder.name == str(os.getpid()))
+    (on_host,) = processes.list_cron_processes(time.time())
+    monkeypatch.setattr(Path, "read_text", lambda path: "0.01 0.00\n")  # /proc/uptime, as lxcfs shows it
+    (in_container,) = processes.list_cron_processes(time.time())
+    assert in_container.started_at == pytest.approx(on_host.started_at, abs=5)
+    assert in_container.started_at <= os.stat("/proc/self").st_ctime + 5
