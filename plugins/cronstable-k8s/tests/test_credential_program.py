@@ -1,8 +1,10 @@
 """The official client with a kubeconfig's credential program, which fails or whose token is refused."""
 
 import json
+import os
 import threading
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -56,8 +58,12 @@ class Site:
     def calls(self) -> int:
         return len((self.folder / "calls").read_text())
 
-    def issue(self, token: str | None) -> None:
-        answer = {"apiVersion": VERSION, "kind": "ExecCredential", "status": {"token": token}}
+    def issue(self, token: str | None, lifetime: float | None = None) -> None:
+        status = {"token": token}
+        if lifetime is not None:
+            expiry = datetime.fromtimestamp(self.host.clock.now().wall + lifetime, UTC)
+            status["expirationTimestamp"] = f"{expiry:%FT%TZ}"
+        answer = {"apiVersion": VERSION, "kind": "ExecCredential", "status": status}
         (self.folder / "answer").write_text(json.dumps(answer))
         if token is None:
             (self.folder / "answer").unlink()
@@ -128,6 +134,51 @@ async def test_the_old_token_stays_while_the_program_fails(site: Site) -> None:
     assert await site.post() == 401
     site.accepted = "first"
     assert await site.post() == 200
+
+
+@pytest.mark.parametrize("lifetime", [300, 30, -10])
+async def test_a_short_token_serves_many_requests(site: Site, lifetime: int) -> None:
+    # The package compares with the real clock, so the site's clock must show the real time.
+    site.now = datetime.now(UTC).timestamp() - site.host.clock.now().wall
+    site.issue("first", lifetime)
+    await site.connect()
+    for _ in range(3):
+        site.now += 5
+        assert await site.post() == 200
+    assert site.calls == 1
+
+
+async def test_an_expired_token_is_not_sent(site: Site) -> None:
+    site.issue("first", 300)
+    await site.connect()
+    site.now += 300
+    site.issue("second", 300)
+    await site.post()
+    assert site.tokens[0] == "second"
+
+
+async def test_a_token_is_renewed_before_it_expires_while_requests_go_on(site: Site) -> None:
+    site.issue("first", 300)
+    await site.connect()
+    site.now += 240
+    site.issue("second", 300)
+    answer = site.folder / "answer"
+    text = answer.read_text()
+    answer.unlink()
+    os.mkfifo(answer)  # The program waits until the test writes its answer.
+    before = await site.transport.require_client()
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(site.transport.poll_files)
+        await until(lambda: site.calls == 2, within=60)
+        try:
+            assert await site.post() == 200
+        finally:
+            answer.write_text(text)
+        await until(lambda: site.transport._client.value is not before, within=60)
+        tasks.cancel_scope.cancel()
+    site.accepted = "second"
+    assert await site.post() == 200
+    assert (site.tokens, site.calls) == (["first", "second"], 2)
 
 
 async def test_a_lasting_refusal_runs_the_program_less_and_less_often(site: Site) -> None:

@@ -3,7 +3,8 @@
 Its calls block, so they run in threads. The package has no type hints and is imported by name, only here.
 The package reads ``tokenFile`` only once, ignores impersonation and, in many releases, ``proxy-url``. They are handled
 here instead. It also only logs the failure of a credential program, and keeps credentials that the apiserver refuses.
-So the transport builds a new client in both cases.
+So the transport builds a new client in both cases. It does so too before credentials expire, because the package would
+run the program inside each request of their last five minutes.
 """
 
 import base64
@@ -19,7 +20,7 @@ from typing import Final, Protocol, cast
 from urllib.parse import unquote_to_bytes
 
 import anyio
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from cronstable.api import Host, HttpByteStream, HttpResponse, HttpStream, PluginError, Reloading, Seconds
 from cronstable_k8s import access
@@ -38,6 +39,9 @@ LOAD_TIMEOUT: Seconds = 20.0
 FIRST_LOGIN_PAUSE: Seconds = 1.0
 MAX_LOGIN_PAUSE: Seconds = 15.0
 """The pause between two logins doubles up to this, until the apiserver accepts the credentials."""
+
+RENEWAL_LEAD: Seconds = 60.0
+"""Credentials are renewed so long before they expire, but not in the first half of their life."""
 
 THREAD_GRACE: Seconds = 1.0
 """Seconds that a thread may take beyond the client's own timeout."""
@@ -65,7 +69,7 @@ class _Pool(Protocol):
 
 
 class _Configuration(Protocol):
-    """``kubernetes.client.Configuration``. ``auth_settings`` refreshes the token when needed."""
+    """``kubernetes.client.Configuration``. In a pod, ``auth_settings`` reads the token again when needed."""
 
     host: str
     api_key: Mapping[str, str]
@@ -74,6 +78,7 @@ class _Configuration(Protocol):
     proxy: str | None
     no_proxy: str | None
     proxy_headers: Mapping[str, str] | None
+    refresh_api_key_hook: object
 
     def auth_settings(self) -> Mapping[str, Mapping[str, str]]: ...
 
@@ -90,12 +95,14 @@ def is_installed() -> bool:
 
 
 class LoadedClient(Struct, frozen=True):
-    """A configured client. ``token`` is the content of the ``tokenFile``, if any."""
+    """A configured client. ``token`` is the content of the ``tokenFile``, if any. The times are Unix times."""
 
     pool: _Pool
     configuration: _Configuration
     token: str | None
     impersonation: tuple[tuple[str, str], ...]
+    expires_at: float = math.inf
+    renew_at: float = math.inf
 
 
 async def connect(host: Host, settings: KubernetesSettings, lane: str = LANE) -> LibraryTransport:
@@ -107,11 +114,25 @@ async def connect(host: Host, settings: KubernetesSettings, lane: str = LANE) ->
         raise PluginError(
             f"cluster.kubernetes.clientLibrary: library, and its package is not installed: {INSTALL_COMMAND}"
         )
-    load = partial(make, settings)
-    client = Reloading(host, settings.section, load, lane=lane, timeout=LOAD_TIMEOUT, source="the client library")
+
+    def load(watch: Watch) -> LoadedClient:
+        loaded = make(settings, watch)
+        return loaded if loaded.expires_at == math.inf else _plan_renewal(loaded, host.clock.now().wall)
+
+    # With a lane of its own, the credential program does not hold up the requests.
+    client = Reloading(
+        host, settings.section, load, lane=f"{lane}-login", timeout=LOAD_TIMEOUT, source="the client library"
+    )
     with suppress(ProgramFailed):
         await client.load()
     return LibraryTransport(host, settings, client, lane)
+
+
+def _plan_renewal(client: LoadedClient, now: float) -> LoadedClient:
+    lifetime = client.expires_at - now
+    if lifetime <= 0:
+        return structs.replace(client, expires_at=math.inf)  # A clock is wrong, so only a 401 shows the expiry.
+    return structs.replace(client, renew_at=client.expires_at - min(RENEWAL_LEAD, lifetime / 2))
 
 
 def make(settings: KubernetesSettings, watch: Watch) -> LoadedClient:
@@ -122,9 +143,10 @@ def make(settings: KubernetesSettings, watch: Watch) -> LoadedClient:
     config = importlib.import_module("kubernetes.config")
     api = importlib.import_module("kubernetes.client")
     configuration = api.Configuration()
+    expires_at = math.inf
     try:
         if settings.kubeconfig is not None:
-            config.load_kube_config(config_file=settings.kubeconfig, client_configuration=configuration)
+            expires_at = _load_kubeconfig(settings.kubeconfig, configuration)
         else:
             config.load_incluster_config(client_configuration=configuration)
             watch([configuration.ssl_ca_cert])
@@ -138,7 +160,17 @@ def make(settings: KubernetesSettings, watch: Watch) -> LoadedClient:
         raise ProgramFailed(f"{settings.section}: the credential program {target.program} failed; see the log")
     _set_tls_context(pool, configuration)
     pool.connection_pool_kw["socket_options"] = list_socket_options()
-    return LoadedClient(pool, configuration, token, target.impersonation)
+    return LoadedClient(pool, configuration, token, target.impersonation, expires_at)
+
+
+def _load_kubeconfig(path: str, configuration: _Configuration) -> float:
+    """Do what ``load_kube_config`` does, and return the time at which the credentials expire, which it hides."""
+    module = importlib.import_module("kubernetes.config.kube_config")
+    files = module.KubeConfigMerger(path)
+    loader = module.KubeConfigLoader(files.config, config_base_path=None, config_persister=files.save_changes)
+    loader.load_and_set(configuration)
+    configuration.refresh_api_key_hook = None
+    return float(loader.expiry.timestamp()) if hasattr(loader, "expiry") else math.inf
 
 
 def _set_proxy(configuration: _Configuration, url: str) -> None:
@@ -177,21 +209,28 @@ class LibraryTransport:
     @property
     def server(self) -> str:
         """The address of the apiserver."""
-        # The override is not stored in the configuration, because each token refresh resets `host`.
+        # The override is not stored in the configuration, because a token refresh can reset `host`.
         return self._settings.api_server or self._client.value.configuration.host
 
     async def poll_files(self) -> None:
-        """Reload changed files periodically, until cancelled. Keep the old client if they fail to load."""
+        """Reload changed files and renew the credentials, until cancelled. Keep the old client if that fails."""
         while True:
-            await self._host.clock.sleep(FILE_POLL_INTERVAL)
+            await self._host.clock.sleep(self._find_poll_delay())
             if self._needs_login:
                 await self._log_in()  # A request's deadline may be too short for the credential program.
             else:
                 await self._client.refresh()
 
+    def _find_poll_delay(self) -> Seconds:
+        if not self._client.is_loaded:
+            return FILE_POLL_INTERVAL
+        now = self._host.clock.now()
+        until_renewal = max(self._client.value.renew_at - now.wall, self._next_login - now.boot)
+        return min(FILE_POLL_INTERVAL, until_renewal)
+
     async def require_client(self) -> LoadedClient:
         """Return the client. Raise ``OSError`` if there are no credentials, so that no request is anonymous."""
-        if not self._client.is_loaded:
+        if not self._client.is_loaded or self._host.clock.now().wall >= self._client.value.expires_at:
             await self._log_in()
         if not self._client.is_loaded:
             raise OSError(self._login_error)
@@ -212,7 +251,10 @@ class LibraryTransport:
 
     @property
     def _needs_login(self) -> bool:
-        return not self._client.is_loaded or self._client.value is self._doubted
+        if not self._client.is_loaded:
+            return True
+        client = self._client.value
+        return client is self._doubted or self._host.clock.now().wall >= client.renew_at
 
     async def _note_status(self, used: LoadedClient, status: int) -> None:
         """Log in again if the apiserver has refused the current client."""
@@ -223,7 +265,9 @@ class LibraryTransport:
             await self._client.refresh()  # A changed file does not wait for the pause between two logins.
             await self._log_in()
         else:
-            self._doubted, self._login_pause = None, FIRST_LOGIN_PAUSE
+            self._doubted = None
+            if not self._needs_login:  # While a renewal fails, the pause keeps growing.
+                self._login_pause = FIRST_LOGIN_PAUSE
 
     async def _log_in(self) -> None:
         """Build a new client, which runs the credential program. Concurrent requests share one run."""
