@@ -4,7 +4,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from cronstable.system.node_files import SERVICE_DIRECTORY, StateDirectoryFiles, find_state_directory
+from cronstable.system.node_files import (
+    SERVICE_DIRECTORY,
+    StateDirectoryFiles,
+    find_state_directory,
+    read_state_variable,
+)
 
 _KEY: Final = "imported-as"
 
@@ -21,7 +26,7 @@ class ImportRecord:
             return StateDirectoryFiles({"STATE_DIRECTORY": f"{root}{directory}"}, "/")
 
         self._own = locate(find_state_directory(environ))
-        of_service = locate(environ.get("STATE_DIRECTORY") or SERVICE_DIRECTORY)
+        of_service = locate(read_state_variable(environ) or SERVICE_DIRECTORY)
         of_user = locate(find_state_directory({**environ, "STATE_DIRECTORY": ""}))
         self._places = (of_service, of_user)
 

@@ -3,7 +3,7 @@
 import fcntl
 import hashlib
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol
@@ -18,6 +18,8 @@ EMPTY_DIR: Final = "kubernetes.io~empty-dir"
 """A part of the source path of a volume that ends with its pod."""
 SERVICE_DIRECTORY: Final = "/var/lib/cronstable"
 """``STATE_DIRECTORY`` in the packaged unit and in the image."""
+_STATE_FILES: Final = (".node-*", ".copy-*", "state/*.owner")
+"""What a daemon leaves in its state directory."""
 
 
 class NodeFiles(Protocol):
@@ -107,15 +109,36 @@ class StateDirectoryFiles:
         return self._directory / f".{prefix}-{digest}"
 
 
+def choose_service_directory(paths: str, own_files: Sequence[str]) -> str:
+    """Return our directory from a variable of systemd, such as ``$LOGS_DIRECTORY``. This blocks.
+
+    systemd sorts the paths, so a site's own directory can come first. The first path with a match for a pattern of
+    ``own_files`` wins, so that data stays in use. Next is the first whose name begins with ``cronstable``.
+    """
+    candidates = paths.split(":")
+    if len(candidates) == 1:
+        return paths
+    for path in filter(os.path.isabs, candidates):
+        if any(next(Path(path).glob(pattern), None) for pattern in own_files):
+            return path
+    named = (path for path in candidates if Path(path).name.startswith("cronstable"))
+    return next(named, candidates[0])
+
+
+def read_state_variable(environ: Mapping[str, str]) -> str:
+    """Return our path in ``$STATE_DIRECTORY``, or an empty text."""
+    return choose_service_directory(environ.get("STATE_DIRECTORY", ""), _STATE_FILES)
+
+
 def find_state_directory(environ: Mapping[str, str]) -> Path:
     """Return the directory that systemd has given to the service, or else the user's."""
     of_user = Path(environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "cronstable")
-    return Path(environ.get("STATE_DIRECTORY", "").partition(":")[0] or of_user)
+    return Path(read_state_variable(environ) or of_user)
 
 
 def locate_default_store(environ: Mapping[str, str]) -> str | None:
     """Return the path of the state store for a configuration without ``state`` and ``cluster``, or None."""
-    directory = environ.get("STATE_DIRECTORY", "").partition(":")[0]
+    directory = read_state_variable(environ)
     return os.path.join(directory, "state") if os.path.isabs(directory) else None
 
 

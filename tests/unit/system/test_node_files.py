@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.system.node_files import StateDirectoryFiles, is_temporary
+from cronstable.system.node_files import StateDirectoryFiles, find_state_directory, is_temporary, locate_default_store
 
 
 @pytest.mark.parametrize(
@@ -27,6 +27,30 @@ def test_the_next_daemon_of_a_configuration_reads_the_last_write(tmp_path, monke
     for path, key in (("/etc/other", "key"), ("/etc/one", "other")):
         with pytest.raises(FileNotFoundError):
             StateDirectoryFiles(environ, path).read(key)
+
+
+@pytest.mark.parametrize(
+    ("names", "files", "chosen"),
+    [
+        ("backups cronstable", "", "cronstable"),
+        ("backups cronstable-root dumps", "", "cronstable-root"),
+        ("backups cronstable", "backups/state/of-a-job", "cronstable"),
+        ("backups cronstable", "cronstable/state/default.owner", "cronstable"),
+        ("backups cronstable", "backups/state/default.owner", "backups"),
+        ("backups cronstable", "backups/state/default.owner cronstable/state/default.owner", "backups"),
+        ("backups cronstable", "backups/.node-0123", "backups"),
+        ("archive backups cronstable", "backups/.copy-0123", "backups"),
+        ("backups jobs", "jobs/state/default.owner", "jobs"),
+        ("backups jobs", "", "backups"),
+    ],
+)
+def test_of_several_directories_the_one_with_our_data_or_our_name_counts(tmp_path, names, files, chosen):
+    for file in files.split():
+        (tmp_path / file).parent.mkdir(parents=True)
+        (tmp_path / file).touch()
+    environ = {"STATE_DIRECTORY": ":".join(str(tmp_path / name) for name in names.split())}
+    assert find_state_directory(environ) == tmp_path / chosen
+    assert locate_default_store(environ) == str(tmp_path / chosen / "state")
 
 
 def test_a_write_follows_no_link(tmp_path):
