@@ -44,6 +44,8 @@ class JobOptions:
     ``is_stdout_implied``: the job has no ``captureStdout``, so ``capture_stdout`` is true only with a log store.
     ``starts_in_home``: the job has no ``working_directory``, and starts in its ``HOME`` if a run can enter that.
     ``has_other_user``: ``user`` names another user than the daemon's own.
+    ``named_variables``: the daemon's variables that such a job gets because its command names them.
+    ``is_alert_implied``: the job's ``alert`` comes from the ``MAILTO`` of its crontab.
     ``hides_params_by_name``: a parameter whose name suggests a secret is one. A runner may rule that out.
 
     The properties read ``raw``, or else return the key's default.
@@ -79,6 +81,8 @@ class JobOptions:
     starts_in_home: bool = False
     has_other_user: bool = field(default=False, repr=False)
     hides_params_by_name: bool = field(default=False, compare=False, repr=False)
+    named_variables: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    is_alert_implied: bool = field(default=False, compare=False, repr=False)
 
     @property
     def archive_output(self) -> bool:
@@ -239,6 +243,11 @@ def has_on_paused(options: JobOptions) -> bool:
     return "onPaused" in options.raw
 
 
+def gets_named_variables(options: JobOptions) -> bool:
+    """Return True if the job gets ``TZ`` and its ``named_variables``, and not all variables of the daemon."""
+    return options.has_other_user and "inheritEnvironment" not in options.raw
+
+
 def has_masked_param(options: JobOptions, values: Iterable[tuple[str, str]]) -> bool:
     """Return True if one of the (name, value) pairs has the placeholder of ``mask_params``."""
     return any(value == MASK and name in options.secret_params for name, value in values)
@@ -260,6 +269,13 @@ def reads_stdout(options: JobOptions) -> bool:
 def get_alert_policy(options: JobOptions) -> AlertPolicy | None:
     """Return the settings of ``alert``, or None if the job sends no alerts."""
     return read_alert_policy(options.raw.get("alert"))
+
+
+def choose_hook_key(options: JobOptions, hook: str) -> str:
+    """Return the job key that has the reporters of a hook. Without ``onLate``, a breach goes to the job's alert."""
+    if hook == "onLate" and options.raw.get(hook) is None and get_alert_policy(options) is not None:
+        return "alert"
+    return hook
 
 
 @dataclass(frozen=True, slots=True)

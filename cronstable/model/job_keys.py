@@ -86,7 +86,7 @@ _exit_codes = partial(_define, "array", items={"type": "integer", "minimum": 0, 
 
 
 _FAILS_WHEN: Final = (
-    ("producesStdout", "produces_stdout", "Fail if output was captured on stdout."),
+    ("producesStdout", "produces_stdout", "Fail if the run writes to stdout."),
     ("producesStderr", "produces_stderr", "Fail if output was captured on stderr. Only a written `true` retries that."),
     ("nonzeroReturn", "nonzero_return", "Fail unless the exit code is 0, in `successExitCodes` or in `skipExitCodes`."),
     ("always", "always", "Fail whenever the command exits."),
@@ -245,7 +245,8 @@ _BASICS: Final = (
         {
             "type": "boolean",
             "description": "Pass the daemon's variables to the job. If false, it gets only the locale, and a fixed "
-            "`PATH`. The default is false if `user` names another user than the daemon's.",
+            "`PATH`. Without this key, a job of another `user` gets those, `TZ`, and the variables that its command "
+            "names, except secrets.",
         },
         default=True,
     ),
@@ -421,7 +422,9 @@ _RUNS: Final = (
             required=["maximumRetries"],
             maximumRetries=_integer("Maximum number of retries. -1 means no limit.", 3, minimum=-1),
             initialDelay=_seconds("The delay of the first retry. By default, 1s.", 1, minimum=0),
-            maximumDelay=_seconds("The longest delay. By default, 5m.", 300, exclusiveMinimum=0),
+            maximumDelay=_seconds(
+                "The longest delay. By default, 5m or a longer `initialDelay`.", 300, exclusiveMinimum=0
+            ),
             backoffMultiplier=_number("Each delay is this many times the last. By default, 2.", 2, exclusiveMinimum=0),
             jitter=_number("Shorten each delay at random by up to this fraction.", 0.2, minimum=0, maximum=1),
             exceptExitCodes=_exit_codes("A failure with one of these exit codes is permanent at once.", [2]),

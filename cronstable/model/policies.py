@@ -12,7 +12,7 @@ from cronstable.model.clock import Seconds
 RETRY_DEFAULTS: Final[Mapping[str, int]] = MappingProxyType(
     {"maximumRetries": 0, "initialDelay": 1, "maximumDelay": 300, "backoffMultiplier": 2}
 )
-"""The values of the keys that ``onFailure.retry`` leaves out."""
+"""The values of the keys that ``onFailure.retry`` leaves out. A longer ``initialDelay`` raises ``maximumDelay``."""
 MIN_DEFERRAL: Seconds = 1.0
 """The shortest wait before a deferred attempt is checked again."""
 WROTE_TO_STDERR: Final = "failsWhen=producesStderr and stderr is not empty"
@@ -145,6 +145,8 @@ def read_retry_policy(keys: Mapping[str, Any], *, retries_stderr: bool = False) 
         return NO_RETRIES
 
     numbers: dict[str, Any] = {**RETRY_DEFAULTS, **retry}
+    if "maximumDelay" not in retry:
+        numbers["maximumDelay"] = max(numbers["maximumDelay"], numbers["initialDelay"])
     return RetryPolicy(
         int(numbers["maximumRetries"]),
         float(numbers["initialDelay"]),

@@ -6,7 +6,7 @@ digests and the versions that release 2.10 has stored. ``LIKE_CRON=1`` writes th
 
 import os.path
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from datetime import tzinfo
 from functools import cached_property
@@ -22,6 +22,7 @@ from cronstable.config.crontabs.reader import (
 from cronstable.config.job_options import JobSettings
 from cronstable.config.jobs import JobCollector
 from cronstable.config.problems import MachineProblem, note_skipped_check
+from cronstable.config.validation.alerts import has_recipient
 from cronstable.config.validation.host_zone import HOST_ZONE, differs_in_zone
 from cronstable.config.zones import LOCALTIME, find_local_zone, find_unknown_tz, list_offsets
 from cronstable.cron.expression import Schedule, ScheduleError
@@ -57,7 +58,8 @@ class CrontabJobs:
         settings, local, context = None, None, None
         for line in lines:
             is_each_start = at_each_start and line.when.lower() == "@reboot"
-            if (own := (line.variables, line.zone, line.shell, is_each_start)) != context or settings is None:
+            own = (line.variables, line.zone, line.shell, line.mailto, is_each_start)
+            if own != context or settings is None:
                 settings, context = self._prepare(line, like_cron, at_each_start=is_each_start, captures=captures), own
                 local = self._move_to_host_zone(settings) if like_cron is None else None
             name = line.name or f"{os.path.basename(self._file)}:{line.number}"
@@ -112,15 +114,43 @@ class CrontabJobs:
         elif home:
             message = f"HOME ({home}) is not a usable directory, so jobs start in the daemon's working directory"
             self._advise_once(line, message, "create it and reload, or correct HOME", f"the directory {home}")
-        settings = self._options.prepare(keys, self._shared)
+        with_alert = self._prepare_with_mailto(line, keys)
+        settings = with_alert or self._options.prepare(keys, self._shared)
         for problem in settings.problems:
             is_own_zone = problem.path == ("timezone",) and line.zone is not None
             if self._job_set.is_in_shared_defaults(problem) and not is_own_zone:
                 self._job_set.report_options(settings.options, self._shared.layers, [problem])
             else:
                 self._report(line.number, problem.message, problem.hint, problem.severity)
-        options = replace(settings.options, from_crontab=True, starts_in_home=like_cron is None and has_no_directory)
+        options = replace(
+            settings.options,
+            from_crontab=True,
+            starts_in_home=like_cron is None and has_no_directory,
+            is_alert_implied=with_alert is not None,
+        )
         return JobSettings(options, settings.zone, settings.problems)
+
+    def _prepare_with_mailto(self, line: CronLine, keys: Mapping[str, Json]) -> JobSettings | None:
+        """Return the settings with ``MAILTO`` as the job's alert, or None. A bad address must not stop the job."""
+        if not line.mailto:
+            return None
+        if self._shared.merged.get("alert") is not None:
+            hint = "add the address to that alert, or convert the file with `cronstable import crontab`"
+            self._advise_of_mailto(line, "`MAILTO` has no effect, because `sharedDefaults` has an `alert`", hint)
+            return None
+        section: dict[str, Json] = {"to": line.mailto}
+        if sender := line.variables.get("MAILFROM"):
+            section["from"] = sender
+        if not has_recipient({"report": {"mailto": section}}, self._options.plugins, if_invalid=False):
+            message = "no mail is sent, because `MAILTO` or `MAILFROM` is not a mail address"
+            self._advise_of_mailto(line, message, 'write name@host, or MAILTO="" for no mail')
+            return None
+        return self._options.prepare({**keys, "alert": {"report": {"mailto": section}}}, self._shared)
+
+    def _advise_of_mailto(self, line: CronLine, message: str, hint: str) -> None:
+        if message not in self._advised:
+            self._advised.add(message)
+            self._report(line.number, message, hint, Severity.ADVISORY)
 
     def _move_to_host_zone(self, settings: JobSettings) -> JobSettings | None:
         """Return the settings with the host's time zone. Return None if a zone is written, or the host uses UTC."""

@@ -206,9 +206,6 @@ class CrontabReader(Struct):
             self.switches[name] = (number, value)
         elif name == "MAILTO":
             self._mailto = value
-            if not self.for_import:
-                hint = "`cronstable import crontab` converts it" if value else "remove it"
-                self._advise(number, "`MAILTO` has no effect; reports are configured in YAML", hint)
         is_setting = name in ("CRON_TZ", LIKE_CRON, AT_EACH_START, CAPTURE_STDOUT)
         if name not in ("SHELL", "MAILTO") and (self.passes_all or not is_setting):
             # Earlier entries share the old mapping.

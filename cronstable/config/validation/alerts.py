@@ -20,7 +20,9 @@ def check_alerts(job_set: JobCollector, plugins: Plugins) -> None:
     """Report one advisory for each file with such jobs."""
     enabled = [job for job in job_set.jobs if job.options.enabled]
     distinct = {id(job.options.raw): job.options for job in enabled}  # Most jobs share their keys with others.
-    if not any(_has_recipient(options.raw.get("alert"), plugins) for options in distinct.values()):
+    # A crontab's MAILTO is meant for its own lines, so it does not show that all jobs should have an alert.
+    written = (options.raw.get("alert") for options in distinct.values() if not options.is_alert_implied)
+    if not any(has_recipient(alert, plugins) for alert in written):
         return
     covered = {key for key, options in distinct.items() if _is_covered(options, plugins)}
     unreported = defaultdict[str, list[Job]](list)
@@ -41,22 +43,23 @@ def _is_covered(options: JobOptions, plugins: Plugins) -> bool:
         return True
     if options.raw.get("monitor"):
         return True
-    return any(_has_recipient(options.raw.get(key), plugins) for key in _FAILURE_HOOKS)
+    return any(has_recipient(options.raw.get(key), plugins) for key in _FAILURE_HOOKS)
 
 
-def _has_recipient(hook: Json, plugins: Plugins) -> bool:
+def has_recipient(hook: Json, plugins: Plugins, *, if_invalid: bool = True) -> bool:
+    """Return True if one of the hook's reporters is on. ``if_invalid`` counts for one that cannot be parsed."""
     if not isinstance(hook, Mapping) or hook.get("enabled") is False:
         return False
     reporters = hook.get("report")
     if not isinstance(reporters, Mapping):
         return False
-    return any(_is_on(name, section, plugins) for name, section in reporters.items())
+    return any(_is_on(name, section, plugins, if_invalid=if_invalid) for name, section in reporters.items())
 
 
-def _is_on(name: str, section: Json, plugins: Plugins) -> bool:
+def _is_on(name: str, section: Json, plugins: Plugins, *, if_invalid: bool) -> bool:
     if name not in plugins.notifiers or not isinstance(section, Mapping):
         return False
     try:
         return parse_notifier_settings(plugins.notifiers[name].descriptor, section) is not None
     except Exception:  # noqa: BLE001 - the check of the section has reported it, or has skipped it offline
-        return True
+        return if_invalid

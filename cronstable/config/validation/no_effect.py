@@ -11,7 +11,7 @@ from cronstable.config.merge import Layer
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.config.validation.run_results import check_searched_command
 from cronstable.model.finding import KeyPath, Problem, Severity
-from cronstable.model.job import Job, JobOptions, Json, reads_stdout
+from cronstable.model.job import Job, JobOptions, Json, choose_hook_key, reads_stdout
 from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, OnLeaseLost, OnMissed, read_retry_policy
 from cronstable.plugin.manager import Plugins
 
@@ -54,10 +54,6 @@ def _reads_nothing(job: Job) -> bool:
     return not (reads_stdout(job.options) or job.options.capture_stderr)
 
 
-def _captures_only_for_logs(options: JobOptions) -> bool:
-    return options.capture_stdout and options.is_stdout_implied
-
-
 def _has_capped_delay(job: Job) -> bool:
     retry = read_retry_policy(job.options.raw)
     return retry.allows(1) and retry.initial > retry.longest
@@ -82,15 +78,9 @@ _NO_TIMES: Final = ("for a job without scheduled times", "remove it, or give the
 _CHECKS: Final = (
     _Check(
         "failsWhen.producesStdout",
-        lambda job: job.options.fails_when.produces_stdout and not job.options.capture_stdout,
-        "while stdout is not captured",
-        "set `captureStdout: true`",
-    ),
-    _Check(
-        "failsWhen.producesStdout",
-        lambda job: job.options.fails_when.produces_stdout and _captures_only_for_logs(job.options),
-        "on stdout that only the log store asks for",
-        "set `captureStdout: true`",
+        lambda job: job.options.fails_when.produces_stdout and not reads_stdout(job.options),
+        "on stdout, which the daemon does not read",
+        "remove `captureStdout: false`",
     ),
     _Check(
         "failsWhen.outputContains",
@@ -145,12 +135,7 @@ _CHECKS: Final = (
         "remove it, or write `timezone: null` in this job",
         in_defaults=False,
     ),
-    _Check(
-        "onFailure.retry.initialDelay",
-        _has_capped_delay,
-        "beyond `maximumDelay`, which is 5m by default",
-        "raise `maximumDelay`",
-    ),
+    _Check("onFailure.retry.initialDelay", _has_capped_delay, "beyond `maximumDelay`", "raise `maximumDelay`"),
     _Check(
         "sla.maxRuntimeSeconds",
         _ends_before_limit,
@@ -304,9 +289,10 @@ def _check_reports(job_set: JobCollector, jobs: Sequence[Job], plugins: Plugins)
         for hook in _HOOKS:
             for problem in _check_reporters(hook, options.raw.get(hook), plugins):
                 found.setdefault(problem, []).extend(group)
-        if options.raw.get("sla") and options.raw.get("onLate") != {} and not _get(options, "onLate", "report"):
-            message = "nobody is told of a breach of `sla`, because `onLate` has no reporter"
-            hint = "add `onLate.report`, or write `onLate: {}` if the log, the dashboard and the metrics are enough"
+        key = choose_hook_key(options, "onLate")
+        if options.raw.get("sla") and options.raw.get("onLate") != {} and not _get(options, key, "report"):
+            message = f"nobody is told of a breach of `sla`, because `{key}` has no reporter"
+            hint = f"add `{key}.report`, or write `onLate: {{}}` if the log, the dashboard and the metrics are enough"
             for job in group:
                 if (layer := _find_layer(job_set, job, ("sla",))) is not None:
                     job_set.report_once(layer, _advise(("sla",), message, hint))

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.hooks import FAILURE_EVENTS
-from cronstable.model.job import Job, Json, get_alert_policy
+from cronstable.model.job import Job, Json, choose_hook_key, get_alert_policy
 from cronstable_daemon.engine.reporting.rules.alerts import ALERT, Incident
 
 HOOKS: Final = (ALERT, "onLate", *FAILURE_EVENTS)
@@ -70,7 +70,7 @@ class Destinations:
 
     def _add(self, job: Job, hook: str) -> str | None:
         """Remember the section of a hook, and return its hash. That is far too short to reveal a secret."""
-        section = job.options.raw.get(hook)
+        section = job.options.raw.get(choose_hook_key(job.options, hook))
         if not isinstance(section, Mapping) or not section.get("report"):
             return None
         text = json.dumps(section["report"], sort_keys=True, default=str)

@@ -18,7 +18,7 @@ from cronstable.messages.report_text import is_silent
 from cronstable.model.config_faults import RELOAD_EVENTS
 from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS, PROBLEM_EVENTS, JobEvent
-from cronstable.model.job import MASK_KEY, Job, Json
+from cronstable.model.job import MASK_KEY, Job, Json, choose_hook_key
 from cronstable.model.output import choose_output, discard_output
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Message, QuorumLoss, Report
@@ -153,7 +153,8 @@ class ReportSender(RunObserver):
     def list_mutable(self, job: Job, hook: str) -> list[str]:
         """Return the reporters of a hook that a mute suppresses."""
         names = self._sections.select(get_sections(job, hook))
-        return [name for name in names if hook not in self._notifiers[name].descriptor.unmuted_hooks]
+        key = choose_hook_key(job.options, hook)
+        return [name for name in names if key not in self._notifiers[name].descriptor.unmuted_hooks]
 
     def _end_deliveries(self, report: Report, reporters: Collection[str]) -> None:
         """Let the outbox drop a report that a mute has suppressed."""

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import TypeGuard
 
 from cronstable.config.report_sections import parse_notifier_settings
-from cronstable.model.job import Job, Json
+from cronstable.model.job import Job, Json, choose_hook_key
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.manager import Provided
 from cronstable.system.resource_limits import is_resource_limit
@@ -67,7 +67,7 @@ class SectionParser:
 
 def get_sections(job: Job, event: str) -> Mapping[str, Json]:
     """Return the reporter sections of one hook of a job, by reporter."""
-    if (hook := job.options.raw.get(event)) is None:
+    if (hook := job.options.raw.get(choose_hook_key(job.options, event))) is None:
         return {}
     sections = hook.get("report") if isinstance(hook, Mapping) else None
     return sections if isinstance(sections, Mapping) else {}

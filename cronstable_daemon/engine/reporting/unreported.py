@@ -252,6 +252,8 @@ class UnreportedFinder:
             return False
         if request.event is not _Event.LOADED:
             return True
+        if job.options.is_alert_implied:
+            return False  # Release 3.0 has stored such failures without an alert. An upgrade must not send those.
         if is_every_node(job) and problem.node not in (None, self._loaded.node):
             return False  # This daemon has got a new name, and the incident is under the former one.
         sees_all_incidents = self._state.shared or self._loaded.config.cluster is None

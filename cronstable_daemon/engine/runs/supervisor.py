@@ -112,8 +112,6 @@ class RunSupervisor:
         """Apply ``failsWhen`` and ``skipExitCodes``. ``detail`` is added to the reason, and always fails the run."""
         produced = {stream for stream, capture in self._captures.items() if capture.produced}
         produced -= self._request.only_shown
-        if self._options.is_stdout_implied:
-            produced.discard("stdout")  # `producesStdout` needs a written `captureStdout`.
         if self._only_notice is not None:
             produced.discard(self._only_notice)
         matching = None if self._search is None else self._search.stream

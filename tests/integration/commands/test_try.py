@@ -52,7 +52,7 @@ TABLE = {
     "allowed-stderr": ("echo no >&2", {"failsWhen": {"producesStderr": False}}, "success"),
     "uncaptured-stderr": ("echo no >&2", {"captureStderr": False}, "success"),
     "stdout": ("echo no", {"captureStdout": True, "failsWhen": {"producesStdout": True}}, "failure"),
-    "uncaptured-stdout": ("echo no", {"failsWhen": {"producesStdout": True}}, "success"),
+    "uncaptured-stdout": ("echo no", {"failsWhen": {"producesStdout": True}}, "failure"),
     "text": ("echo an ERROR", {"failsWhen": {"outputContains": ["ERROR"]}}, "failure"),
     "unread-text": ("echo an ERROR", {"captureStdout": False, "failsWhen": {"outputContains": ["ERROR"]}}, "success"),
     "nothing-to-do": ("exit 99", {"skipExitCodes": [99]}, "skipped"),

@@ -55,8 +55,18 @@ async def test_reports_and_the_store_get_only_the_error_line(keys, exit_code):
 
 
 @virtual
+async def test_it_fails_a_run_with_produces_stdout():
+    async with Cluster(place=None, failsWhen={"producesStdout": True}, onFailure=REPORT).running() as fleet:
+        node = await fleet.start()
+        fleet.print(LINES)
+        await node.start()
+        (message,) = fleet.messages
+        assert message.record.fail_reason == "failsWhen=producesStdout and stdout is not empty"
+
+
+@virtual
 async def test_it_neither_fails_a_run_nor_fills_the_report_of_a_success():
-    async with Cluster(place=None, failsWhen={"producesStdout": True}, onSuccess=REPORT).running() as fleet:
+    async with Cluster(place=None, onSuccess=REPORT).running() as fleet:
         node = await fleet.start()
         fleet.print(LINES)
         await node.start()

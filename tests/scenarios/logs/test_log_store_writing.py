@@ -59,9 +59,7 @@ def test_the_section_captures_stdout_unless_a_job_refuses_and_keeps_the_job_set_
     assert [job.name for job in after.config.jobs if not job.options.capture_stdout] == ["quiet", "inherits"]
     assert not any(job.options.capture_stdout for job in before.config.jobs)
     assert after.config.job_set_id == before.config.job_set_id
-    assert [each.path[-1] for each in before.findings] == ["producesStdout"]
-    (finding,) = after.findings
-    assert "`failsWhen.producesStdout` has no effect on stdout that only the log store asks for" in finding.message
+    assert before.findings == after.findings == ()
 
 
 def test_two_log_stores_are_an_error(tmp_path):
@@ -78,7 +76,7 @@ def test_two_log_stores_are_an_error(tmp_path):
         ({"saveLimit": 0}, ["out", "err"], Outcome.SUCCESS),
         ({"captureStdout": False}, ["err"], Outcome.SUCCESS),
         ({"captureStderr": False}, ["out"], Outcome.SUCCESS),
-        ({"failsWhen": {"producesStdout": True, "producesStderr": False}}, ["out", "err"], Outcome.SUCCESS),
+        ({"failsWhen": {"producesStdout": True, "producesStderr": False}}, ["out", "err"], Outcome.FAILURE),
         ({"failsWhen": {"producesStdout": True, "producesStderr": False}, "captureStdout": True}, None, "failure"),
     ],
 )

@@ -70,6 +70,22 @@ async def test_a_long_run_breaches_only_the_duration_limit():
     assert world.checks == ["maxRuntime"]
 
 
+@pytest.mark.parametrize(
+    ("keys", "checks"),
+    [
+        ({"alert": REPORT}, ["maxTimeSinceSuccess"]),
+        ({"alert": REPORT, "onLate": REPORT}, ["maxTimeSinceSuccess"]),
+        ({"alert": REPORT, "onLate": {}}, []),
+        ({"alert": {**REPORT, "enabled": False}}, []),
+    ],
+)
+@virtual
+async def test_without_on_late_a_breach_goes_to_the_alert(keys, checks):
+    async with (world := World(job({}, NEVER, **keys) | {"sla": {"maxTimeSinceSuccessSeconds": 60}})).until(200):
+        pass
+    assert world.checks == checks
+
+
 @virtual
 async def test_a_long_run_between_two_checks_is_reported():
     # A run lasts from second 5 to second 50, and checks follow each full minute.

@@ -62,12 +62,6 @@ def test_a_bad_line_is_named(load_files: Any, line: str, says: str) -> None:
     assert f"c.cron:{2 + line.count(chr(10))}:1" in text
 
 
-def test_mailto_is_an_advisory(load_files: Any, advisories: Any) -> None:
-    result = load_files({"c.cron": "MAILTO=me\n@daily echo\n"}, path="c.cron", environ={"TZ": "UTC"})
-    assert result.config is not None
-    assert [a.line for a in advisories(result)] == [1]
-
-
 def test_a_crontab_can_be_included_and_passed_under_any_name(load_files: Any) -> None:
     files = {"cronstable.yaml": "include: [old.crontab]\n", "old.crontab": "@daily echo\n", "jobs.txt": "@daily echo\n"}
     for path, name in (("cronstable.yaml", "old.crontab:1"), ("jobs.txt", "jobs.txt:1")):

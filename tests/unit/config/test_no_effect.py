@@ -9,6 +9,8 @@ from tests.daemons import get_plugins
 TELL = "{report: {shell: {command: page}}}"
 CLUSTER = "cluster: {backend: filesystem, filesystem: {path: /mnt}}\n"
 STATE = "state: {path: /var/lib/state}\n"
+JUDGED = "failsWhen: {producesStdout: true}"
+SLOW_RETRY = "maximumRetries: 1, initialDelay: 1h"
 PARAMS = "params: {REGION: {default: eu}}"
 
 
@@ -46,7 +48,7 @@ NAMED = [
         "concurrencyPolicy",
         "keep",
     ),
-    (one("failsWhen: {producesStdout: true}"), "failsWhen.producesStdout", "captureStdout: true"),
+    (one(f"captureStdout: false, {JUDGED}"), "failsWhen.producesStdout", "remove `captureStdout: false`"),
     (one("captureStderr: false, failsWhen: {producesStderr: true}"), "failsWhen.producesStderr", "captureStderr"),
     (one("captureStdout: false, captureStderr: false, saveLimit: 10"), "saveLimit", "no output is captured"),
     (one("captureStdout: false, captureStderr: false, maxLineLength: 10"), "maxLineLength", "no output is captured"),
@@ -57,9 +59,9 @@ NAMED = [
     (one("redactArchivedSecrets: false"), "redactArchivedSecrets", "without `archiveOutput`"),
     (one("shell: /bin/bash", command="[work]"), "shell", "one string"),
     ("defaults: {timezone: Asia/Tokyo}\n" + one("utc: true"), "utc", "timezone: null"),
-    (one("onFailure: {retry: {maximumRetries: 1, initialDelay: 1h}}"), "onFailure.retry.initialDelay", "5m"),
+    (one(f"onFailure: {{retry: {{{SLOW_RETRY}, maximumDelay: 5m}}}}"), "onFailure.retry.initialDelay", "raise"),
     (one("sla: {maxRuntimeSeconds: 60}"), "sla", "nobody is told"),
-    (one(f"sla: {{maxRuntimeSeconds: 60}}, alert: {TELL}"), "sla", "onLate.report"),
+    (one("sla: {maxRuntimeSeconds: 60}, alert: {enabled: false}"), "sla", "onLate.report"),
     (one(f"sla: {{maxRuntimeSeconds: 2h}}, executionTimeout: 1h, onLate: {TELL}"), "sla.maxRuntimeSeconds", "earlier"),
     (one(f"sla: {{lateAfterSeconds: 9}}, onLate: {TELL}", schedule="@manual"), "sla.lateAfterSeconds", "times"),
     ("calendars: {x: {dates: [2027-01-04]}}\n" + one("except: [x]", schedule="@reboot"), "except", "times"),
@@ -146,7 +148,7 @@ def test_a_key_of_a_job_is_named(check, text, key, words):
             "web.socketMode",
             "Unix socket",
         ),
-        ("defaults: {failsWhen: {producesStdout: true}}", "defaults.failsWhen.producesStdout", "not captured"),
+        (f"defaults: {{captureStdout: false, {JUDGED}}}", "defaults.failsWhen.producesStdout", "does not read"),
         ("defaults: {sla: {maxRuntimeSeconds: 60}}", "defaults.sla", "nobody is told"),
         ("defaults: {" + env(("PATH", "/x:$PATH")) + "}", "defaults.environment[0].value", "`${PATH}`"),
         ("defaults: {" + env(("A", "${REGION:-eu}")) + "}", "defaults.environment[0].value", "parameter REGION"),
@@ -164,8 +166,10 @@ def test_a_key_outside_the_jobs_is_named_once(check, section, key, words):
     [
         one("captureStderr: false"),
         one("captureStderr: false, failsWhen: {producesStderr: false}"),
-        one("captureStdout: true, failsWhen: {producesStdout: true}"),
-        one("enabled: false, failsWhen: {producesStdout: true}"),
+        one(JUDGED),
+        one(f"enabled: false, captureStdout: false, {JUDGED}"),
+        one(f"onFailure: {{retry: {{{SLOW_RETRY}}}}}"),
+        one(f"sla: {{maxRuntimeSeconds: 60}}, alert: {TELL}"),
         one("sla: {maxRuntimeSeconds: 60}, onLate: {}"),
         one(f"sla: {{maxRuntimeSeconds: 60}}, executionTimeout: 1h, onLate: {TELL}"),
         one("utc: true, timezone: UTC"),

@@ -31,6 +31,8 @@ def test_every_option_has_its_key() -> None:
         "is_stdout_implied",
         "has_other_user",
         "hides_params_by_name",
+        "named_variables",
+        "is_alert_implied",
         "starts_in_home",
     }
     assert fields - KEY_OF_FIELD.keys() == {
@@ -43,6 +45,8 @@ def test_every_option_has_its_key() -> None:
         "is_stdout_implied",
         "has_other_user",
         "hides_params_by_name",
+        "named_variables",
+        "is_alert_implied",
         "starts_in_home",
     }
 
