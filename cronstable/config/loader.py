@@ -23,6 +23,7 @@ from cronstable.config.leader_jobs import check_fixed_leader, list_account_files
 from cronstable.config.limits import MAX_DEFAULTS, MAX_INCLUDE_DEPTH, MAX_JOBS, TOO_MANY_JOBS
 from cronstable.config.merge import Layer, deep_merge
 from cronstable.config.model import Config, Findings, LoadAborted, LoadResult
+from cronstable.config.named_variables import pass_named_variables
 from cronstable.config.own_host import find_own_host
 from cronstable.config.plugin_uses import list_uses
 from cronstable.config.problems import excuse_disabled
@@ -140,6 +141,7 @@ class _Loader(Struct):
     top: SectionLoader
     _done: dict[int, FileDefaults] = field(default_factory=dict)
     _files: list[_CheckedFile | Source] = field(default_factory=list)  # in the order of their jobs; crontabs are bare
+    _referenced: set[str] = field(default_factory=set)  # the name of each `${VAR}`
     _job_variables: set[str] = field(default_factory=set)
     _job_name_variables: set[str] = field(default_factory=set)
     _file_keys: dict[str, set[str]] = field(default_factory=dict)
@@ -151,6 +153,7 @@ class _Loader(Struct):
         """Run the checks that span all files and return the result."""
         self.job_set.apply_calendars()
         self._apply_log_store()
+        pass_named_variables(self.job_set, self._referenced)
         node = self._name_node(own_host)
         self.job_set.check_pinned(node)
         self._check_imported_jobs(node, own_host)
@@ -422,6 +425,7 @@ class _Loader(Struct):
         self.findings.add_references(source.path, interpolator.references)
         self.variables.add_file(source.path, interpolator.references)
         for path, name in interpolator.references:
+            self._referenced.add(name)
             if path[0] == "jobs" or path[0] in defaults_sections:
                 self._job_variables.add(name)
             if path[0] == "jobs" and path[2:] == ("name",):

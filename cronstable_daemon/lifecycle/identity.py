@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.config.model import ClusterConfig, Config, StateConfig
+from cronstable.config.shell_variables import LOGIN_VARIABLE
 from cronstable.model.crontab_lines import is_named_by_line
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, Json
@@ -32,9 +33,10 @@ _NOT_THE_PLACE: Final = frozenset(
 _URL_PASSWORD: Final = re.compile(r"(://[^:/@]*):.*(?=@)|password=[^&]*")
 """The user and the query of a store's URL are kept, because they can select the database."""
 _SHELL_VARIABLE: Final = re.compile(r"\$\{?([A-Za-z_]\w*)")
+"""``list_used`` is more exact. But the default store keeps ``hash_variables``, which must not change in an upgrade."""
 _SESSION_VARIABLE: Final = re.compile(
-    r"HOME|USER|USERNAME|LOGNAME|MAIL|SHELL|PATH|PWD|OLDPWD|SHLVL|_|PS\d|HOSTNAME|LANG|LANGUAGE|TZ|TMPDIR|TMP|TEMP"
-    r"|TERM|COLUMNS|LINES|DISPLAY|EDITOR|PAGER|INVOCATION_ID|JOURNAL_STREAM|(LC|XDG|SSH|SUDO|DBUS|SYSTEMD|CRONSTABLE)_.*"
+    rf"{LOGIN_VARIABLE.pattern}|HOSTNAME|LANG|LANGUAGE|TZ|TMPDIR|TMP|TEMP"
+    r"|TERM|COLUMNS|LINES|EDITOR|PAGER|INVOCATION_ID|JOURNAL_STREAM|(LC|SSH|SYSTEMD|CRONSTABLE)_.*"
 )
 """The variables that can differ between a service and a person's shell, although both mean the same jobs."""
 

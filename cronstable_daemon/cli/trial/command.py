@@ -13,10 +13,11 @@ import anyio
 import click
 
 from cronstable.api import StartRefused
+from cronstable.config.shell_variables import list_unset, list_used
 from cronstable.config.validation.accounts import find_account
 from cronstable.model.decision import because
 from cronstable.model.definition import definitions
-from cronstable.model.job import Job
+from cronstable.model.job import Job, gets_named_variables
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.model.state_words import name_record
 from cronstable.plugin.errors import PluginError
@@ -45,7 +46,7 @@ from cronstable_daemon.cli.trial.inputs import check_params, check_user, choose_
 from cronstable_daemon.cli.trial.output import open_log
 from cronstable_daemon.cli.trial.programs import compare_programs
 from cronstable_daemon.cli.trial.service import list_service_files, read_service_variables
-from cronstable_daemon.cli.trial.surprises import list_losses, list_unset, list_used
+from cronstable_daemon.cli.trial.surprises import list_losses
 from cronstable_daemon.engine.runs.prepare import select_inherited
 
 _PASS_PATH: Final = "add -e PATH if the daemon has your PATH, as in a container"
@@ -141,7 +142,8 @@ def try_command(
     of_service = {name for name in service.values if inherited.get(name) == environ[name]}
     lacking = list_withheld(callers, inherited) - own
     # The service's unknown variables cannot reach a job that inherits none.
-    knows_service = service.is_complete or not job.options.inherits_environment
+    may_inherit = job.options.inherits_environment or gets_named_variables(job.options)
+    knows_service = service.is_complete or not may_inherit
     _check_lacking(job, lacking, dry_run=dry_run)
     _warn_of_replaced(callers, inherited, of_service=of_service - own - passed.keys())
     unset = list_unset(job, known={*own, *inherited, *lacking}, with_defaults=not knows_service)

@@ -1,17 +1,19 @@
 """Resolves a job's user, environment, working directory and arguments before the spawn."""
 
 import os
+import re
 import stat
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import PurePath
+from typing import Final
 
 from cronstable.config.envfile import read_env_file
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Job, JobOptions
+from cronstable.model.job import Job, JobOptions, gets_named_variables
 from cronstable.model.run_date import compute_date, get_date
 from cronstable.plugin.contract.system import Threads
-from cronstable.process.clean_environment import make_clean_environment
+from cronstable.process.clean_environment import make_clean_environment, undo_locale_coercion
 from cronstable.process.os_text import to_os_variables
 from cronstable.process.spawn import SpawnFailed, SpawnSpec
 from cronstable.process.user import ProcessUser, UserSwitchError, read_own_variables, resolve_process_user
@@ -21,6 +23,7 @@ from cronstable_daemon.engine.journal.request import RunRequest
 
 LOOKUP_TIMEOUT: Seconds = 10.0
 """The timeout of each file or account lookup before the spawn."""
+_SETS_LANG: Final = re.compile(r"(?<![A-Z_])LANG=")
 
 
 def needs_lookups(options: JobOptions) -> bool:
@@ -32,7 +35,12 @@ def needs_lookups(options: JobOptions) -> bool:
 
 def select_inherited(options: JobOptions, environ: Mapping[str, str]) -> Mapping[str, str]:
     """Return the variables that a job starts from, given the daemon's ``environ``."""
-    return environ if options.inherits_environment else make_clean_environment(environ)
+    if options.inherits_environment:
+        return environ
+    inherited = make_clean_environment(environ)
+    if gets_named_variables(options):
+        inherited.update((name, environ[name]) for name in ("TZ", *options.named_variables) if name in environ)
+    return inherited
 
 
 def add_date(environ: Mapping[str, str], request: RunRequest) -> dict[str, str]:
@@ -58,10 +66,12 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
     if identity is not None:
         env.update(identity.variables)
         identity = identity if identity.needs_switch else None
-    if options.env_file is not None:
-        env.update(to_os_variables((await _read_env_file(options.env_file, threads)).items()))
+    of_file = {} if options.env_file is None else await _read_env_file(options.env_file, threads)
     secrets = await read_secret_variables(job, threads) if options.secret_files else {}
-    env.update(to_os_variables((*options.environment, *secrets.items(), *variables.items())))
+    own = dict(to_os_variables((*of_file.items(), *options.environment, *secrets.items(), *variables.items())))
+    if "LANG" in own or _SETS_LANG.search(str(job.command)):
+        undo_locale_coercion(env)
+    env.update(own)
     directory = options.working_directory
     if directory is not None:
         directory = await _expand_home(directory, identity, threads)

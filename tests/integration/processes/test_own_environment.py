@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.model.runs import LAUNCH_FAILED, RunKey
-from cronstable.process import exec_paths, setpriv, spawn
+from cronstable.process import clean_environment, exec_paths, setpriv, spawn
 from cronstable.process.clean_environment import STANDARD_PATH
 from cronstable_daemon.engine.journal.request import RunRequest
 from tests.commands import run_command
@@ -57,6 +57,27 @@ async def test_a_job_that_does_not_inherit_gets_only_the_locale(read_variables, 
         "CRONSTABLE_SCHEDULED_DATE": "1970-01-01",
         "CRONSTABLE_TIMEZONE": "UTC",
     }
+
+
+@pytest.mark.parametrize(
+    ("original", "command", "environment", "seen"),
+    [
+        (None, "true", (), "C.UTF-8"),
+        (None, "true", (("LANG", "C"),), ""),
+        (None, "LANG=C true", (), ""),
+        (None, "true", (("LANG", "C"), ("LC_CTYPE", "C.UTF-8")), "C.UTF-8"),
+        ("POSIX", "true", (("LANG", "C"),), "POSIX"),
+        ("C.UTF-8", "true", (("LANG", "C"),), "C.UTF-8"),
+    ],
+)
+async def test_pythons_own_locale_does_not_override_lang(
+    tools, job_of, monkeypatch, original, command, environment, seen
+):
+    monkeypatch.setattr(clean_environment, "_read_original_ctype", lambda: original)
+    job = job_of(f'{command}; echo "$LC_CTYPE"', capture_stdout=True, environment=environment)
+    request = RunRequest(RunKey("run", "job", 60), job)
+    record = await run_command(request, replace(tools, environ={"LC_CTYPE": "C.UTF-8"}))
+    assert record.stdout == f"{seen}\n"
 
 
 async def test_other_jobs_get_all_variables(read_variables):

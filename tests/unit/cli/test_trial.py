@@ -5,9 +5,10 @@ from dataclasses import replace
 import pytest
 from cronstable_systemd.env_files import parse_env_file
 
+from cronstable.config.shell_variables import list_unset, list_used
 from cronstable_daemon.cli.trial.programs import compare_programs
 from cronstable_daemon.cli.trial.service import list_service_files, read_service_variables
-from cronstable_daemon.cli.trial.surprises import list_losses, list_unset, list_used
+from cronstable_daemon.cli.trial.surprises import list_losses
 from tests.daemons import make_job
 
 
