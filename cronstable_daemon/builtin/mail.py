@@ -18,6 +18,7 @@ lazy from html import escape
 
 from msgspec import Struct, structs
 lazy import aiosmtplib
+lazy import idna
 
 from cronstable.api import (
     InvalidSettings,
@@ -55,6 +56,8 @@ _OUTAGE_CODES: Final = frozenset({os.EX_TEMPFAIL, os.EX_NOHOST, os.EX_OSERR, os.
 """The exit codes of a sendmail without a queue, such as msmtp, whose relay is down, is not found, or hangs up."""
 _QUOTED_DEFERRAL: Final = re.compile(rb": 4\d\d[ -]")
 """An SMTP code of the class 4xx in sendmail's output."""
+_QUOTED_REFUSAL: Final = re.compile(rb"(: |\()5\d\d[ -]")
+"""An SMTP code of the class 5xx. sSMTP puts some replies in parentheses."""
 _MAX_SUBJECT_LENGTH: Final = 200
 _PART_LENGTH: Final = 30_000
 """So many characters always fit into one environment variable, which Linux limits to 128 KiB."""
@@ -191,8 +194,8 @@ def parse(section: Section) -> MailSettings | None:
         tls = port == 465 and not starttls
     has_chosen = tls is True or section.get("starttls") is not None
     return MailSettings(
-        sender=str(section["from"]),
-        receivers=receivers,
+        sender=str(section["from"]).replace(sender[0], _encode_domain(sender[0])),
+        receivers=tuple(map(_encode_domain, receivers)),
         server=server,
         port=port if isinstance(port, int) else 25,
         tls=tls is True,
@@ -304,6 +307,18 @@ def _parse_addresses(key: str, section: Section, problems: list[Problem]) -> tup
     return addresses
 
 
+def _encode_domain(address: str) -> str:
+    """Return the address with an international domain in its ASCII form, which every mail system takes."""
+    name, at, domain = address.rpartition("@")
+    if not at or domain.isascii():
+        return address
+    try:
+        # Python's own codec follows the rules of 2003, which turn a sharp s into "ss", and so into another domain.
+        return f"{name}@{idna.encode(domain, uts46=True).decode()}"
+    except idna.IDNAError:
+        return address  # The mail system refuses this recipient, and the others get the mail.
+
+
 def make(settings: object, host: Host) -> Notifier:
     """Create the notifier. Import its libraries now, so that the first mail does not block the event loop."""
     import email.policy  # noqa: F401 - preloaded
@@ -381,7 +396,9 @@ class Mail:
     async def _pass_to_sendmail(self, mail: EmailMessage, report: Report | None) -> str:
         """A plugin's process has no standard input, so a shell feeds the mail to sendmail from its environment."""
         program = self._settings.server
-        content = mail.as_bytes(policy=mail.policy.clone(linesep="\n")).decode()
+        addresses = (getaddresses([self._settings.sender])[0][1], *self._settings.receivers)
+        needs_utf8 = not all(map(str.isascii, addresses))  # The part before the @ has no ASCII form.
+        content = mail.as_bytes(policy=mail.policy.clone(linesep="\n", utf8=needs_utf8)).decode()
         starts = range(0, len(content), _PART_LENGTH)
         parts = {f"CRONSTABLE_MAIL_{start}": content[start : start + _PART_LENGTH] for start in starts}
         script = "printf %s " + " ".join(f'"${name}"' for name in parts) + ' | "$@"'
@@ -498,6 +515,9 @@ def _is_temporary(end: ProcessEnd) -> bool:
     if end.exit_code == os.EX_UNAVAILABLE:
         # msmtp has this code both for a deferral and for a refusal, so the relay's code decides.
         return _QUOTED_DEFERRAL.search(end.output) is not None
+    if end.exit_code == 1:
+        # sSMTP and BusyBox have this code for every failure, also if they cannot connect.
+        return _QUOTED_REFUSAL.search(end.output) is None
     return end.exit_code in _OUTAGE_CODES
 
 

@@ -255,10 +255,40 @@ def test_sendmail_gets_a_long_mail_as_text(tmp_path, make_report, script, error)
 
 
 @pytest.mark.parametrize(
+    ("written", "sent"),
+    [
+        ("ops@M\u00fcller.example", "ops@xn--mller-kva.example"),
+        ("ops@stra\u00dfe.example", "ops@xn--strae-oqa.example"),
+        ("j\u00f6rg@m\u00fcller.example", "j\u00f6rg@xn--mller-kva.example"),
+        ("j\u00f6rg", "j\u00f6rg"),
+        ("ops@-\u00fc.example", "ops@-\u00fc.example"),
+    ],
+)
+@pytest.mark.parametrize("key", ["from", "to"])
+def test_sendmail_gets_an_international_address(tmp_path, make_report, key, written, sent):
+    program = tmp_path / "sendmail"
+    program.write_text("#!/bin/sh\ncat >$0.mail\n")
+    program.chmod(0o755)
+    value, header = (f"Me <{each}>" if key == "from" else f"alice, {each}" for each in (written, sent))
+    settings = parse({"to": "alice", "from": "root", "smtpHost": str(program), key: value})
+
+    async def send():
+        await make(settings, FakeHost(VirtualClock.of_loop(), processes=RealProcesses())).send(make_report())
+
+    run_virtual(send)
+    assert f"{key.title()}: {header}" in (tmp_path / "sendmail.mail").read_text().splitlines()
+
+
+@pytest.mark.parametrize(
     ("end", "retry"),
     [
         *((ProcessEnd(code), True) for code in (68, 71, 74, 75, 76)),
-        *((ProcessEnd(code), False) for code in (1, 65, 67, 69, 77, 78, 127)),
+        *((ProcessEnd(code), False) for code in (2, 65, 67, 69, 77, 78, 127)),
+        (ProcessEnd(1, output=b"sendmail: Cannot open mail.example.org:587\n"), True),
+        (ProcessEnd(1, output=b"sendmail: RCPT TO:<a@example.org> (450 4.2.0 greylisted)"), True),
+        (ProcessEnd(1, output=b"sendmail: RCPT TO:<a@example.org> (550 5.1.1 no such user)"), False),
+        (ProcessEnd(1, output=b"sendmail: Authorization failed (535 5.7.8 wrong password)"), False),
+        (ProcessEnd(1, output=b"sendmail: 554 5.7.1 spam"), False),
         (ProcessEnd(69, output=b"msmtp: server message: 451 4.7.1 greylisted"), True),
         (ProcessEnd(69, output=b"msmtp: server message: 554 5.7.1 spam, score 451 of 500"), False),
         (ProcessEnd(-15, timed_out=True), True),
