@@ -22,7 +22,7 @@ from cronstable.messages.report_text import (
     name_key_to_change,
 )
 from cronstable.model.account import is_dropped
-from cronstable.model.decision import STUCK
+from cronstable.model.decision import STUCK, UNSTORED
 from cronstable.model.error_line import find_error_line
 from cronstable.model.output import explain_missing_output, split_lines
 from cronstable.model.policies import WROTE_TO_STDERR
@@ -72,6 +72,7 @@ class _News(Enum):
     FAILED = "has failed", "have failed"
     INTERRUPTED = "was interrupted", "were interrupted"
     STUCK = "is stuck", "are stuck"
+    UNSTORED = "may run twice", "may run twice"
     HELD = "is held", "are held"
     MISSED = "missed a run", "missed a run"
     DOUBTFUL = "may have missed a run", "may have missed a run"
@@ -93,6 +94,7 @@ class _News(Enum):
 
 _EDITS: Final[dict[str | None, _News]] = {"disabled": _News.DISABLED, "edited": _News.EDITED, "removed": _News.REMOVED}
 """The news for each ``skip_detail`` of an edit's row."""
+_UNSTORED_REASON: Final = "the daemon stops, and the state store has not taken the latest starts"
 _ENDS: Final = (_News.DISMISSED, _News.RECOVERED, *_EDITS.values())
 """The news of an alert that is over. Its entry has no error."""
 
@@ -174,6 +176,8 @@ def _find_cause(reports: Sequence[Report]) -> _Cause:
     record = reports[0].record
     if news in _EDITS.values():
         return _Cause(news)
+    if news is _News.UNSTORED:
+        return _Cause(news, _UNSTORED_REASON)
     if news is _News.DISMISSED:
         dismissal = reports[-1].record
         return _Cause(news, _make_line(f"dismissed by {dismissal.key.started_by}: {dismissal.skip_detail}"))
@@ -197,6 +201,8 @@ def _classify(report: Report) -> _News:
     kind = None if report.alert is None else report.alert.kind
     if is_edit_row(record):
         return _EDITS[record.skip_detail]
+    if record.skip_reason == UNSTORED:
+        return _News.UNSTORED
     if report.event == "onSuccess":
         return _News.DISMISSED if ends_without_success(record) else _News.RECOVERED
     if list_undone_descendants(report):
@@ -337,6 +343,9 @@ def _describe_entry(entry: _Entry, limit: int) -> dict[str, str]:
     facts = {"reason": cause.reason}
     if cause.news in _ENDS:
         return facts
+    if cause.news is _News.UNSTORED:
+        last = max(reports, key=lambda report: report.record.finished_at)
+        return {**facts, "last run": format_short_time(last.record.finished_at, last.job.schedule.zone)}
     label = f"similar errors, such as that of {_name_job(reports[0])}" if entry.has_similar_errors else "error"
     facts[label] = entry.error
     if cause.news is _News.FAILED and not entry.error and reports[0].job.name != SAMPLE_NAME:

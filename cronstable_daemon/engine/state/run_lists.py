@@ -188,6 +188,10 @@ class RunLists(RunObserver):
         """Return a run of this daemon's list."""
         return self._runs.get(run_id)
 
+    def has_stored(self, run_id: str) -> bool:
+        """Return True if the list in the store has the run."""
+        return run_id in self._stored
+
     def is_durable(self, run_id: str) -> bool:
         """Return True if the run's entry is stored or can be stored now, and will outlive this daemon."""
         can_store = self._state.is_open and run_id in self._runs and len(self._runs) <= MAX_RUNS

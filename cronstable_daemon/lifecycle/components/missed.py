@@ -317,6 +317,8 @@ def build_log_gaps(parts: Components) -> None:
         state=parts.state_client,
         claims=parts.claim_log_client,
         checkpoints=parts.checkpoint_store,
+        window=parts.restart_window,
+        lists=parts.run_lists,
         reports=parts.report_sender,
         clock=parts.clock,
         log=parts.log,

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from cronstable.api import Outcome, StoreUnavailable, Topology, template_variables
+from cronstable.api import Outcome, StartRun, StoreUnavailable, Topology, template_variables
 from cronstable_daemon.engine.state import reserve
 from tests.daemons import DUE, REPORT, Fleet, Node, StateStore, virtual
 
@@ -141,15 +141,45 @@ async def test_a_stop_reports_exactly_the_starts_that_do_not_fit(monkeypatch):
 
 
 @pytest.mark.parametrize("section", ["alert", "onFailure", "onPermanentFailure"])
+@pytest.mark.parametrize("on_missed", ["run-once", "skip"])
 @virtual
-async def test_without_a_reserve_a_stop_names_the_run(section):
-    jobs = nightly(**{section: REPORT}), nightly("never-caught-up", onMissed="skip", alert=REPORT)
-    async with Site(*jobs, reserve=None, notify={"events": ["quorum_loss"], **REPORT}).running() as site:
+async def test_without_a_reserve_a_stop_names_the_run(section, on_missed):
+    job = nightly(onMissed=on_missed, **{section: REPORT})
+    async with Site(job, reserve=None, notify={"events": ["quorum_loss"], **REPORT}).running() as site:
         await site.fill_and_end("stop")
         ((subject, text),) = site.texts
         assert subject == "Cron job 'job' may run twice"
         assert "the run for 2027-01-15T08:00:00" in text
         assert "rerun" not in text
+
+
+@pytest.mark.parametrize("section", ["alert", "onFailure"])
+@virtual
+async def test_each_destination_gets_one_message(section):
+    chat, mail = ({"report": {"shell": {"command": f"{name} $CRONSTABLE_MESSAGE"}}} for name in ("chat", "mail"))
+    jobs = [nightly(f"job{n}", onMissed="skip", **{section: chat}) for n in range(5)]
+    async with Site(*jobs, nightly("other", alert=mail), reserve=None).running() as site:
+        await site.fill_and_end("stop")
+        (subject, text), (other, _) = sorted(site.texts)
+        assert subject.startswith("5 cron jobs may run twice: job0")
+        assert "job0, job1, job2, job3, job4" in text
+        assert "rerun" not in text
+        assert other == "Cron job 'other' may run twice"
+
+
+@pytest.mark.parametrize("case", ["listed", "only a manual run is lost"])
+@virtual
+async def test_a_start_that_the_store_has_is_not_told(case):
+    job = nightly(onMissed="skip", alert=REPORT)
+    async with Site(job, reserve=None, lasts=5 if case == "listed" else 0).running() as site:
+        node = await site.start()
+        await site.wait_until(2)
+        site.is_full = True
+        if case != "listed":
+            await node.do(StartRun("job"))
+        await site.wait_until(40)
+        await node.stop()
+        assert (site.starts[0].at, site.read_stream("runs/job")[1:], site.texts) == (DUE, [], [])
 
 
 @virtual
