@@ -64,6 +64,7 @@ class MonitorsFeature(Feature):
             longest=core.longest_successes,
             gate=core.gate,
             admissions=core.admission_controller,
+            lateness=self._lateness_watch,
             alerts=core.alert_sender,
             clock=core.clock,
             log=core.log,

@@ -153,6 +153,10 @@ class LatenessWatch(RunObserver):
         if self._gate.jobs:
             self._checked_at = self._clock.now().wall
 
+    def check_job(self, job: Job) -> None:
+        """Check the limits of one job now."""
+        self._check_jobs([job])
+
     def _check_jobs(self, jobs: Sequence[Job], *, has_succeeded: bool = False) -> None:
         coverage = self._cluster_runs.get_coverage() if jobs else Coverage("none")
         for job in jobs:
@@ -239,6 +243,7 @@ class LatenessWatch(RunObserver):
         """Return True if this node reports the breach."""
         match breach.check:
             case Check.LONG_RUN:
+                # The daemon that has started a watched run reports it.
                 started = (each.run for each in self._active.list_runs(job.name) if each.run and not each.is_watched)
                 starts = [run.started_at for run in started if run.key.run_id not in self._told_as_stuck]
                 longest = max([facts.long_run or 0.0, *(facts.now - at for at in starts)])

@@ -22,6 +22,7 @@ from cronstable_daemon.engine.journal.observer import RunObserver
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.state.longest_successes import LongestSuccesses
 from cronstable_daemon.features.cluster_view.runs.replica import Replica, ReplicaObserver
+from cronstable_daemon.features.monitors.lateness import LatenessWatch
 
 JOBS_KEPT: Final = 10_000
 CHECK_DELAY: Final[Seconds] = 0.5
@@ -46,6 +47,7 @@ class StuckRuns(RunObserver, ReplicaObserver):
     _gate: Gate
     _admissions: AdmissionController
     _alerts: AlertSender
+    _lateness: LatenessWatch
     _clock: Clock
     _log: logging.Logger
 
@@ -137,7 +139,9 @@ class StuckRuns(RunObserver, ReplicaObserver):
         if stuck.key.run_id == self._reported.get(job.name) or not (is_requested or self._answers_for(job, stuck)):
             return
         self._note_report(job, stuck)
-        if not self._alerts.is_left_to_on_late(job, stuck):
+        if self._alerts.is_left_to_on_late(job, stuck):
+            self._lateness.check_job(job)
+        else:
             self._alerts.count_missed(job, stuck, 1)
 
     def _show(self, job: Job, stuck: RunRecord | None) -> None:

@@ -87,6 +87,17 @@ async def test_no_text_promises_that_a_cancel_ends_a_stuck_run(fleet, teach):
 
 @pytest.mark.parametrize("setup", ["single"])
 @virtual
+async def test_a_run_that_cannot_be_ended_is_not_also_late(fleet, teach):
+    teach(is_run_alive, cancel)
+    limits = {"sla": {"maxRuntimeSeconds": 50}, "onLate": REPORT}
+    async with fleet.running(**make_job("job", lasts=100, alert=REPORT, **limits, **BACKUP)):
+        await fleet.wait_until(190)
+        assert fleet.messages[0].record.skip_reason == "stuck"
+        assert "onLate" not in [each.event for each in fleet.messages]
+
+
+@pytest.mark.parametrize("setup", ["single"])
+@virtual
 async def test_without_on_missed_a_stuck_run_is_a_failure_and_only_silence_ends_the_wait(fleet, engine, teach):
     teach(is_run_alive, cancel)
     alert = {"onMissed": False, **REPORT}

@@ -125,6 +125,17 @@ async def reminder(job):
     return classify(job.messages, kept=["failing", "reminder"], lost=["failing"])
 
 
+@fact("the longest success", schedule="@manual", concurrencyPolicy="Forbid", alert=REPORT)
+async def busy(job):
+    job.plan({"lasts": 40}, {"lasts": 100})
+    for second in (0, AFTER + 20, AFTER + 30, AFTER + 40, AFTER + 60, *range(AFTER + 65, AFTER + 105, 5)):
+        await job.wait_until(second)
+        await job.node.do(StartRun(job.name))
+    await job.wait_until(END)
+    assert job.starts == [0, AFTER + 20]
+    return classify(job.messages, kept=[], lost=["failing", "recovered"])
+
+
 async def list_muted_messages(job):
     """Let the job's one run fail during a mute. Return the messages before and after the mute's end."""
     job.plan(FAILS)

@@ -32,6 +32,7 @@ the page of onLate             | kept     kept    kept    kept   kept      kept 
 alert.afterFailures            | kept     lost    kept    kept   kept      kept    kept
 an alert's recovery            | kept     kept    kept    kept   kept      kept    kept
 alert.repeatAfter              | kept     kept    kept    kept   kept      kept    kept
+the longest success            | kept     kept    kept    kept   kept      kept    kept
 a mute                         | kept     kept    kept    kept   kept      kept    kept
 a suppressed alert             | kept     kept    kept    kept   kept      kept    kept
 a suppressed hook              | kept     kept    kept    kept   kept      kept    kept
