@@ -224,6 +224,7 @@ lazy from cronstable.plugin.contract.runner import WriteOutput as WriteOutput
 lazy from cronstable.plugin.contract.state_store import Damage as Damage
 lazy from cronstable.plugin.contract.state_store import Document as Document
 lazy from cronstable.plugin.contract.state_store import HasBatches as HasBatches
+lazy from cronstable.plugin.contract.state_store import HasBulkCalls as HasBulkCalls
 lazy from cronstable.plugin.contract.state_store import HasLockCounts as HasLockCounts
 lazy from cronstable.plugin.contract.state_store import HasPages as HasPages
 lazy from cronstable.plugin.contract.state_store import HasReserve as HasReserve

@@ -10,7 +10,7 @@ ITEMS_PER_STEP: Final = 16
 """The number of items after which each task yields to the event loop."""
 
 
-async def for_each[T](items: Iterable[T], visit: Callable[[T], Awaitable[None]]) -> None:
+async def for_each[T](items: Iterable[T], visit: Callable[[T], Awaitable[None]], *, tasks: int = TASKS) -> None:
     """Visit the items in a few concurrent tasks, without stalling the event loop."""
     waiting = iter(items)
 
@@ -20,6 +20,6 @@ async def for_each[T](items: Iterable[T], visit: Callable[[T], Awaitable[None]])
             if number % ITEMS_PER_STEP == 0:
                 await anyio.lowlevel.checkpoint()
 
-    async with anyio.create_task_group() as tasks:
-        for _ in range(TASKS):
-            tasks.start_soon(work)
+    async with anyio.create_task_group() as group:
+        for _ in range(tasks):
+            group.start_soon(work)

@@ -13,8 +13,9 @@ Install ``cronstable[testing]``, subclass a suite, and return a harness for your
 The suites, their harnesses and the usual tools can be imported from here. Each is loaded on first use.
 
 Suites: ``lease_contract``, ``election_contract``, ``marks_contract``, ``claims_contract``, ``fault_contract``,
-``state_contract``, ``batch_contract``, ``runner_contract``, ``admission_contract``, ``log_contract``,
-``notifier_contract`` and ``validator_contract``. ``levels`` checks that a backend runs the suites for its capabilities.
+``state_contract``, ``batch_contract``, ``bulk_contract``, ``runner_contract``, ``admission_contract``,
+``log_contract``, ``notifier_contract`` and ``validator_contract``. ``levels`` checks that a backend runs the suites
+for its capabilities.
 To change a suite, start at its base class in ``kit.py``.
 
 Tools that do not import pytest: ``clock`` (virtual time), ``host`` (a fake host), ``memory`` (the reference store),
@@ -28,6 +29,7 @@ lazy from cronstable.testing.admission import load_rule as load_rule
 lazy from cronstable.testing.admission_contract import AdmissionRuleContract as AdmissionRuleContract
 lazy from cronstable.testing.admission_contract import RuleHarness as RuleHarness
 lazy from cronstable.testing.batch_contract import BatchContract as BatchContract
+lazy from cronstable.testing.bulk_contract import BulkContract as BulkContract
 lazy from cronstable.testing.cas import CasHarness as CasHarness
 lazy from cronstable.testing.cas import CasServerHarness as CasServerHarness
 lazy from cronstable.testing.claims_contract import ClaimLogContract as ClaimLogContract

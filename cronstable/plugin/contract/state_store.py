@@ -140,6 +140,27 @@ class HasBatches(Protocol):
 
 
 @runtime_checkable
+class HasBulkCalls(Protocol):
+    """A ``StateStore`` that can read many streams, or read or write many documents, in one call.
+
+    The host uses it when many jobs need the store together, as after an outage. A call has at most 128 names and 512
+    KiB of data. It need not be atomic. It may leave out any name, and the host then makes a single call for that name.
+    """
+
+    async def read_many(self, limits: Mapping[str, int]) -> Mapping[str, Sequence[StoredRecord]]:
+        """Return so many of each stream's newest records, as ``read`` does. Leave out a stream that is unreadable."""
+
+    async def get_many(self, documents: Sequence[str]) -> Mapping[str, Document | None]:
+        """Return each document, or None for one that does not exist."""
+
+    async def put_many(self, updates: Mapping[str, tuple[bytes, str | None]]) -> Mapping[str, Document]:
+        """Write each document as ``put`` does, given its data and its expected version. Return the written ones.
+
+        A document that is left out must be unchanged. After ``StoreUnavailable``, any of them may have been written.
+        """
+
+
+@runtime_checkable
 class HasPages(Protocol):
     """A ``StateStore`` that can read a stream in pages, so that the host never holds a long stream in memory."""
 

@@ -23,6 +23,7 @@ from cronstable.plugin.contract.host import Host, StateStatus
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.state_store import (
     HasBatches,
+    HasBulkCalls,
     HasLockCounts,
     HasReserve,
     HasWarning,
@@ -35,6 +36,7 @@ from cronstable.plugin.contract.state_store import (
 from cronstable.plugin.contract.system import Rng
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.system.wakeup import EventWakeup
+from cronstable_daemon.engine.state.bulk_calls import BulkCaller
 from cronstable_daemon.engine.state.history_cache import HistoryCache, NamedRows
 from cronstable_daemon.engine.state.queue_writer import WORKERS, WRITE_TRIES, NoAnswer, QueueWriter
 from cronstable_daemon.engine.state.rate_limit import OperationCounter, Throttle
@@ -96,6 +98,7 @@ class StateClient:
         self._queue = WriteQueue()
         self._throttle = Throttle(self._clock)
         self._histories = HistoryCache(self._read_named, self._clock)
+        self._bulk = BulkCaller(self)
         self._operations = OperationCounter()
         self._dropped: Counter[str] = Counter()
         self._changed = anyio.Event()
@@ -108,6 +111,7 @@ class StateClient:
         self._reserve: Reserve | None = None
         self._overflowed: set[str] = set()  # the streams whose last write found the queue full
         self._has_batches = False
+        self._has_bulk_calls = False
         self._healthy = False
         self._write_error: str | None = None
         self._store_warning: str | None = None
@@ -221,6 +225,11 @@ class StateClient:
         """True if writes may share a call now. ``maxOpsPerSecond`` rules that out, because it counts each write."""
         return self._store is not None and self._has_batches and self._healthy and not self._throttle.rate
 
+    @property
+    def takes_bulk_calls(self) -> bool:
+        """Like ``takes_batches``, for reads and documents."""
+        return self._store is not None and self._has_bulk_calls and self._healthy and not self._throttle.rate
+
     async def wait_writable(self, *, is_probe: bool) -> None:
         """Wait for an open store. Until a new or reopened one has answered, only the probe may write."""
         while self._store is None or not (is_probe or self._healthy):
@@ -278,7 +287,7 @@ class StateClient:
         return None if found is None else [*found.values()]
 
     async def _read_named(self, stream: str, limit: int | None, after: str, *, gaps: bool = False) -> NamedRows | None:
-        found = await self._read_records(lambda store: store.read(stream, limit=limit, after=after), gaps=gaps)
+        found = await self._read_records(stream, limit, after, gaps=gaps)
         if found is None:
             return None
         rows = {}
@@ -290,14 +299,14 @@ class StateClient:
 
     async def read_after(self, stream: str, after: str, limit: int) -> Sequence[tuple[str, object]] | None:
         """Return (name, data) for the newest readable records named above ``after``, or None without an answer."""
-        found = await self._read_records(lambda store: store.read(stream, limit=limit, after=after), gaps=True)
+        found = await self._read_records(stream, limit, after, gaps=True)
         return None if found is None else [(record.name, decode(record.data)) for record in found]
 
     async def _read_records(
-        self, read: Callable[[StateStore], Awaitable[Sequence[StoredRecord]]], *, gaps: bool
+        self, stream: str, limit: int | None, after: str, *, gaps: bool
     ) -> Sequence[StoredRecord] | None:
         try:
-            return await self.call("read", read)
+            return await self._bulk.read(stream, limit, after)
         except NoAnswer as error:
             return error.readable if gaps and error.readable else None
 
@@ -311,7 +320,7 @@ class StateClient:
 
     async def newest(self, stream: str, *, gaps: bool = False) -> Newest | None:
         """Return the newest valid record, or None if the store did not answer. See ``read`` for ``gaps``."""
-        if (found := await self._read_records(lambda store: store.read(stream, limit=1), gaps=gaps)) is None:
+        if (found := await self._read_records(stream, 1, "", gaps=gaps)) is None:
             return None
         if not found:
             return Newest(None)
@@ -350,7 +359,7 @@ class StateClient:
     async def get(self, document: str) -> Stored | Absent | Unavailable:
         """Read a document. A damaged one counts as unavailable, so that it is not overwritten."""
         try:
-            found = await self.call("get", lambda store: store.get(document))
+            found = await self._bulk.get(document)
         except NoAnswer:
             return Unavailable()
         if found is None:
@@ -364,7 +373,7 @@ class StateClient:
         """Write a document if its version is ``expect``. Pass None to create it."""
         try:
             raw = encode(data)
-            written = await self.call("put", lambda store: store.put(document, raw, expect))
+            written = await self._bulk.put(document, raw, expect)
         except ValueError as error:
             self._warn_once(f"document {document}", f"document {document} cannot be written: {error}")
             return Unavailable()
@@ -533,6 +542,7 @@ class StateClient:
         try:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(QueueWriter(queue=self._queue, connection=self, clock=self._clock).run)
+                tasks.start_soon(self._bulk.run)
                 fresh = True  # The store has never been open.
                 while True:
                     if store is None and (store := self._create_store(policy)) is not None:
@@ -608,6 +618,7 @@ class StateClient:
         self._failed = anyio.Event()
         self._store = store
         self._has_batches = isinstance(store, HasBatches)
+        self._has_bulk_calls = isinstance(store, HasBulkCalls)
         self._locking = store if isinstance(store, HasLockCounts) else None
         self._wake_waiters()
         return True

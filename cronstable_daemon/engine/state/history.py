@@ -25,6 +25,7 @@ from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.line_records import LineRecords
 from cronstable_daemon.engine.state.outages import compute_patience, needs_answer, wait_for_answer
+from cronstable_daemon.engine.state.queue_writer import BULK_TASKS
 from cronstable_daemon.engine.state.row_reader import MAX_SEARCHED_ROWS, RowReader
 from cronstable_daemon.engine.state.rules.late_rows import reaches_back
 from cronstable_daemon.engine.state.rules.records import (
@@ -270,8 +271,13 @@ class RunHistory:
             await self._restore(gated, READERS)
             self._restored.set()
             unread = [name for name in jobs if name not in self._known]
-            await self._restore(unread, READERS if self._state.shared else 1)
+            await self._restore(unread, self._choose_readers())
             await self._woken.wait(POLL_INTERVAL)
+
+    def _choose_readers(self) -> int:
+        if self._state.takes_bulk_calls:
+            return BULK_TASKS
+        return READERS if self._state.shared else 1
 
     def _forget_outdated(self) -> None:
         while self._outdated:
@@ -324,7 +330,7 @@ class RunHistory:
                     self.merge(name, rows)
 
         async with anyio.create_task_group() as tasks:
-            for _ in range(readers):
+            for _ in range(min(readers, len(names))):
                 tasks.start_soon(read)
         if found:
             count = format_count(found, "job")

@@ -10,11 +10,14 @@ import anyio
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS, HasBatches, StateStore, StoredRecord
+from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.state.rules.late_rows import add_stored_at_if_late
 from cronstable_daemon.engine.state.write_queue import LIMIT, Write, WriteQueue
 
 WORKERS: Final = 8
+BULK_TASKS: Final = 64
+"""The number of tasks for a pass over many jobs, if their calls are batched. More would delay the start of runs."""
 WRITE_TRIES: Final = 3
 """How often an urgent write is tried before its caller gets it back. Any other write is tried on, more slowly."""
 RETRY_PAUSE: Final[Seconds] = 2.0
@@ -42,6 +45,8 @@ class StoreConnection(Protocol):
 
     @property
     def takes_batches(self) -> bool: ...
+    @property
+    def takes_bulk_calls(self) -> bool: ...
     async def wait_writable(self, *, is_probe: bool) -> None: ...
     async def call[T](self, op: str, call: Callable[[StateStore], Awaitable[T]], *, reopens: bool = True) -> T: ...
     async def trim(self, stream: str, keep: int) -> bool: ...
@@ -177,16 +182,30 @@ class QueueWriter:
             self._has_grown.clear()
             while self._to_trim:
                 await self._connection.wait_writable(is_probe=False)
-                keep = {}
-                for stream in tuple(islice(self._to_trim, BATCH_STREAMS)):
-                    write = self._to_trim.pop(stream)
-                    count = write.keep if write.before_trim is None else await write.before_trim()
-                    if count is not None:
-                        keep[stream] = count
+                keep = await self._take_trims()
                 done = set(await self._trim_many(keep))
                 for stream, count in keep.items():
                     if stream not in done:
                         await self._connection.trim(stream, count)
+
+    async def _take_trims(self) -> dict[str, int]:
+        """Return the number of records to keep for the next grown streams."""
+        keep = {}
+
+        async def prepare(stream: str) -> None:
+            write = self._to_trim.pop(stream)
+            count = write.keep if write.before_trim is None else await write.before_trim()
+            if count is not None:
+                keep[stream] = count
+
+        streams = tuple(islice(self._to_trim, BATCH_STREAMS))
+        readers = sum(self._to_trim[stream].before_trim is not None for stream in streams)
+        if readers > 1 and self._connection.takes_bulk_calls:
+            await for_each(streams, prepare, tasks=min(readers, BULK_TASKS))
+        else:
+            for stream in streams:
+                await prepare(stream)
+        return keep
 
     async def _trim_many(self, keep: Mapping[str, int]) -> Iterable[str]:
         if len(keep) > 1 and self._connection.takes_batches:

@@ -29,6 +29,7 @@ from cronstable_daemon.engine.missed.rules.job_snapshot import identify_job
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
+from cronstable_daemon.engine.state.queue_writer import BULK_TASKS
 from cronstable_daemon.engine.state.rules.records import decode_run
 from cronstable_daemon.engine.state.rules.versions import JobVersion
 from cronstable_daemon.features.audit.known_rows import KnownRows
@@ -220,6 +221,17 @@ class ClusterHistories:
     # -- reading ------------------------------------------------------------------------------------------------------
 
     async def _read_own(self, jobs: Sequence[Job], outcomes: Collection[Outcome], reading: _Reading) -> None:
+        """Short histories share their calls. Many long ones at once would wait too long for the store and a thread."""
+        takes_bulk = self._state.takes_bulk_calls
+        short = {job.name: job for job in jobs if takes_bulk and self._known.has_short_history(job.name)}
+        if short:
+            await self._read_each([*short.values()], min(len(short), BULK_TASKS), outcomes, reading)
+        if others := [job for job in jobs if job.name not in short]:
+            await self._read_each(others, READERS, outcomes, reading)
+
+    async def _read_each(
+        self, jobs: Sequence[Job], readers: int, outcomes: Collection[Outcome], reading: _Reading
+    ) -> None:
         request = reading.request
         waiting = iter(jobs)  # The readers share this iterator, so each job is read once.
         errors: list[TimeoutError] = []
@@ -233,7 +245,7 @@ class ClusterHistories:
                 errors.append(error)
 
         async with anyio.create_task_group() as tasks:
-            for _ in range(READERS):
+            for _ in range(readers):
                 tasks.start_soon(read)
         if errors:
             raise errors[0]

@@ -61,6 +61,12 @@ class KnownRows(RunObserver, ReplicaObserver):
     def _distrust_loaded(self) -> None:
         self._stale = set(filter(self._history.is_loaded, self._loaded.jobs))
 
+    def has_short_history(self, job: str) -> bool:
+        """Return True if the store seems to have only a few rows of the job."""
+        if job in self._longer or not self._history.is_loaded(job):
+            return False
+        return len(self._replica.table.list_newest(job)) < ROWS_KEPT
+
     async def select(self, jobs: Sequence[str], since: EpochSeconds, test: Callable[[RunRecord], bool]) -> list[str]:
         """Return the jobs that may have a row that passes ``test`` and has ended at ``since`` or later."""
         if not self._hears_all_nodes():

@@ -13,6 +13,7 @@ from cronstable_postgres.state import PostgresStateStore
 
 from cronstable.leadership import LeaseTiming
 from cronstable.testing.batch_contract import BatchContract
+from cronstable.testing.bulk_contract import BulkContract
 from cronstable.testing.cas import CasServerHarness
 from cronstable.testing.claims_contract import ClaimLogContract
 from cronstable.testing.clock import VirtualClock
@@ -123,7 +124,7 @@ class StateHarness:
         return [data for (data,) in self._server.query(statement, self._settings.namespace)]
 
 
-class TestState(StateStoreContract, BatchContract):
+class TestState(StateStoreContract, BatchContract, BulkContract):
     @pytest.fixture(params=["direct", "pgbouncer"])
     def port(self, request, server):
         return server.port if request.param == "direct" else request.getfixturevalue("pgbouncer")

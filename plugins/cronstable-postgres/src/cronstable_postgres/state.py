@@ -1,4 +1,4 @@
-"""The ``postgres`` state store. Each read or write is one statement."""
+"""The ``postgres`` state store. Each read or write but ``put_many`` is one statement."""
 
 import zlib
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
@@ -45,6 +45,11 @@ SELECT stream, number, EXISTS (SELECT FROM numbered WHERE drawn < needed) FROM s
 _READ: Final = """
 SELECT number, data FROM {records} WHERE namespace = %(namespace)s AND stream = %(stream)s AND number > %(after)s
 ORDER BY number DESC LIMIT %(limit)s
+"""
+_READ_MANY: Final = """
+SELECT name, number, data FROM unnest(%(streams)b::bytea[], %(limits)b::bigint[]) AS wanted (name, most), LATERAL (
+    SELECT number, data FROM {records} WHERE namespace = %(namespace)s AND stream = name ORDER BY number DESC LIMIT most
+) newest ORDER BY number
 """
 # `octet_length` does not fetch a long value, so only the records of the page are read.
 _READ_BEFORE: Final = """
@@ -99,13 +104,40 @@ _REPLACE: Final = """
 UPDATE {documents} SET version = %(version)s, data = %(data)s
 WHERE namespace = %(namespace)s AND name = %(name)s AND version = %(expect)s RETURNING 1
 """
+# The subquery uses the index. With a plain join, the planner may read the whole table.
+_GET_MANY: Final = """
+SELECT wanted, data, version FROM unnest(%(names)b::bytea[]) wanted, LATERAL (
+    SELECT data, version FROM {documents} WHERE namespace = %(namespace)s AND name = wanted OFFSET 0
+) found
+"""
+# A locked row is left out, so that two batches cannot deadlock.
+_REPLACE_MANY: Final = """
+WITH new AS MATERIALIZED (
+    SELECT wanted, content
+    FROM unnest(%(names)b::bytea[], %(data)b::bytea[], %(expect)b::text[]) AS new (wanted, content, expect), LATERAL (
+        SELECT FROM {documents} WHERE namespace = %(namespace)s AND name = wanted AND version = expect
+        FOR UPDATE SKIP LOCKED
+    ) locked
+)
+INSERT INTO {documents} SELECT %(namespace)s, wanted, %(version)s, content FROM new
+ON CONFLICT (namespace, name) DO UPDATE SET version = excluded.version, data = excluded.data RETURNING name
+"""
+# The names are sorted, so that two batches cannot deadlock.
+_CREATE_MANY: Final = """
+INSERT INTO {documents} SELECT %(namespace)s, wanted, %(version)s, content
+FROM unnest(%(names)b::bytea[], %(data)b::bytea[]) AS new (wanted, content) ORDER BY wanted
+ON CONFLICT (namespace, name) DO NOTHING RETURNING name
+"""
 _DELETE: Final = """
 DELETE FROM {documents} WHERE namespace = %(namespace)s AND name = %(name)s AND version = %(expect)s RETURNING 1
 """
 
 
 class PostgresStateStore:
-    """``StateStore``, ``HasBatches``, ``HasPages`` and ``Inspectable`` on PostgreSQL. The constructor does no I/O."""
+    """A ``StateStore`` on PostgreSQL. The constructor does no I/O.
+
+    It also implements ``HasBatches``, ``HasBulkCalls``, ``HasPages`` and ``Inspectable``.
+    """
 
     def __init__(self, settings: Settings, host: Host) -> None:
         self._settings = settings
@@ -150,6 +182,14 @@ class PostgresStateStore:
         )
         return [StoredRecord(name, data) for number, data in reversed(rows) if (name := _format_number(number)) > after]
 
+    async def read_many(self, limits: Mapping[str, int]) -> Mapping[str, Sequence[StoredRecord]]:
+        counts = [max(limit, 0) for limit in limits.values()]
+        rows = await self._database.read(_READ_MANY, streams=list(map(_encode, limits)), limits=counts)
+        found: dict[str, list[StoredRecord]] = {stream: [] for stream in limits}
+        for stream, number, data in rows:
+            found[_decode(stream)].append(StoredRecord(_format_number(number), data))
+        return found
+
     async def read_before(self, stream: str, before: str | None = None) -> Sequence[StoredRecord]:
         last = MAX_NUMBER if before is None else _parse_number(before) - 1
         rows = await self._database.read(
@@ -178,6 +218,30 @@ class PostgresStateStore:
         statement, version = _CREATE if expect is None else _REPLACE, self._host.ids.token(12)
         rows = await self._database.write(statement, name=_encode(document), version=version, data=data, expect=expect)
         return Document(data, version) if rows else None
+
+    async def get_many(self, documents: Sequence[str]) -> Mapping[str, Document | None]:
+        rows = await self._database.read(_GET_MANY, names=list(map(_encode, documents)))
+        return dict.fromkeys(documents) | {_decode(name): Document(data, version) for name, data, version in rows}
+
+    async def put_many(self, updates: Mapping[str, tuple[bytes, str | None]]) -> Mapping[str, Document]:
+        new = {name: update for name, update in updates.items() if update[1] is None}
+        existing = {name: update for name, update in updates.items() if name not in new}
+        return await self._put_all(_CREATE_MANY, new) | await self._put_all(_REPLACE_MANY, existing)
+
+    async def _put_all(self, statement: str, updates: Mapping[str, tuple[bytes, str | None]]) -> dict[str, Document]:
+        if not updates:
+            return {}
+        data = {name: data for name, (data, _) in updates.items()}
+        version = self._host.ids.token(12)  # A version only has to differ from its document's earlier ones.
+        rows = await self._database.write(
+            statement,
+            names=list(map(_encode, data)),
+            data=list(data.values()),
+            expect=[expect for _, expect in updates.values()],
+            version=version,
+        )
+        written = (_decode(name) for (name,) in rows)
+        return {name: Document(data[name], version) for name in written}
 
     async def delete(self, document: str, expect: str) -> bool:
         return bool(await self._database.write(_DELETE, name=_encode(document), expect=expect))
