@@ -5,7 +5,7 @@ import os
 import ssl
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -76,12 +76,9 @@ class HttpxClient:
         tls: ssl.SSLContext | None = None,
     ) -> HttpResponse:
         """Send a request. Raise ``OSError`` if no complete response arrives within ``timeout`` seconds."""
-        try:
-            with anyio.fail_after(timeout):
-                client = await self._client(url, tls)
-                response = await client.request(method, url, headers=dict(headers), content=content, timeout=timeout)
-        except (httpx.HTTPError, httpx.InvalidURL) as error:
-            raise _to_os_error(error) from error
+        with _raise_os_errors(), anyio.fail_after(timeout):
+            client = await self._client(url, tls)
+            response = await client.request(method, url, headers=dict(headers), content=content, timeout=timeout)
         # The stream points back at the response. That cycle would keep both bodies until a garbage collection.
         response.stream = httpx.ByteStream(b"")
         return HttpResponse(response.status_code, dict(response.headers.items()), response.content)
@@ -283,10 +280,8 @@ async def _open_stream(
     send: Callable[[], Awaitable[httpx.Response]], timeout: Seconds
 ) -> AsyncIterator[HttpByteStream]:
     """Yield the response of ``send``, which applies the timeout itself. Here, ``timeout`` limits the cleanup."""
-    try:
+    with _raise_os_errors():
         response = await send()
-    except (httpx.HTTPError, httpx.InvalidURL) as error:
-        raise _to_os_error(error) from error
     lines = _read_lines(response)
     pieces = _read_pieces(response)
     try:
@@ -397,6 +392,17 @@ class _Inflater:
             raise ValueError("the answer cannot be decompressed")
         if self._stream is not None and not self._stream.eof:
             raise ConnectionResetError("the compressed answer is incomplete")
+
+
+@contextmanager
+def _raise_os_errors() -> Iterator[None]:
+    """Turn the failure of a request into an ``OSError``. The first request imports httpx, which may be away then."""
+    try:
+        yield
+    except ImportError as error:
+        raise OSError(f"the library {error.name} cannot be imported") from error
+    except (httpx.HTTPError, httpx.InvalidURL) as error:
+        raise _to_os_error(error) from error
 
 
 def _to_os_error(error: Exception) -> OSError:

@@ -44,6 +44,8 @@ def explain_connection_error(error: BaseException, ca_setting: str = "SSL_CERT_F
             return "; ".join(parts)
         case ssl.SSLError():
             return f"the TLS handshake failed ({error.reason or 'the connection was closed'})"
+        case ImportError(name=str(name)):
+            return f"this node cannot import the library {name}"
         case socket.gaierror():
             return "its name cannot be resolved"
         case OSError(errno=int(number)):

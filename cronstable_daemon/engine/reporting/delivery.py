@@ -43,7 +43,7 @@ from cronstable.plugin.contract.notifier import (
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided
-from cronstable.system.resource_limits import is_out_of_files, is_resource_limit
+from cronstable.system.resource_limits import is_local_fault, is_out_of_files
 from cronstable.system.secret import SecretSource, UnreadableSecret
 from cronstable_daemon.engine.journal.observer import Observers, RunObserver
 from cronstable_daemon.engine.reporting.audiences import Audience
@@ -404,7 +404,7 @@ class MessageDeliverer:
             notifier = await self._create_notifier(target)
             deadline = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
         except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
-            is_temporary = isinstance(error, FactoryError | ImportError | TimeoutError) or is_resource_limit(error)
+            is_temporary = isinstance(error, FactoryError | TimeoutError) or is_local_fault(error)
             entry.met_local_fault |= is_temporary
             return await self._explain(entry, error), is_temporary
         attempt = 1
@@ -428,7 +428,7 @@ class MessageDeliverer:
 
     async def _create_notifier(self, target: _Target) -> Notifier:
         """Return the target's notifier, and create it at first use."""
-        if isinstance(target.settings, Exception) and is_resource_limit(target.settings):
+        if isinstance(target.settings, Exception) and is_local_fault(target.settings):
             target.settings = self._sections.parse(target.name, target.section)
         if isinstance(target.settings, Exception):
             raise target.settings.with_traceback(None)
@@ -493,13 +493,13 @@ class MessageDeliverer:
         """Record what a failed try has shown. Return the delay before the next one, or None if there is none."""
         may_pass = isinstance(error, OSError | UnreadableSecret)
         refusal = error if isinstance(error, NotDelivered) else NotDelivered("", retry=may_pass)
-        is_limit = is_resource_limit(error) or (refusal.retry and is_out_of_files(self._host.fs))
-        entry.met_local_fault |= is_limit
+        is_local = is_local_fault(error) or (refusal.retry and is_out_of_files(self._host.fs))
+        entry.met_local_fault |= is_local
         entry.rest = refusal.rest or entry.rest
         if refusal.partial:
             entry.is_delivered = True
             entry.on_delivered()
-        if refusal.retry or (is_limit and not refusal.partial):
+        if refusal.retry or (is_local and not refusal.partial):
             return backoff if refusal.after is None else min(max(refusal.after, backoff), MAX_RETRY_DELAY)
         return None
 

@@ -635,12 +635,20 @@ MESSAGES = {
 
 
 @pytest.mark.parametrize("kind", MESSAGES)
-@pytest.mark.parametrize("error", [FactoryError("post", "m:f", "did not load"), ModuleNotFoundError()])
-def test_a_message_is_sent_when_its_notifier_can_be_imported(kind: str, error: Exception) -> None:
+@pytest.mark.parametrize(
+    ("step", "error"),
+    [
+        ("__init__", FactoryError("post", "m:f", "did not load")),
+        ("__init__", ModuleNotFoundError()),
+        ("send", ModuleNotFoundError()),
+        ("send", hide(ModuleNotFoundError(), NotDelivered("failed"))),
+    ],
+)
+def test_a_message_is_sent_when_its_notifier_can_be_imported(kind: str, step: str, error: Exception) -> None:
     async def body(world: World) -> None:
         world.reload({"report": to("ops")})
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(FakeNotifier, "__init__", Mock(side_effect=error))
+            patch.setattr(FakeNotifier, step, Mock(side_effect=error))
             MESSAGES[kind](world)
             await world.host.clock.sleep(600)
             assert [entry.is_retrying for entry in world.reports.undelivered] == [True]
