@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Final
+from ssl import create_default_context
+from typing import Any, Final
 
 lazy import certifi
 
@@ -47,16 +48,13 @@ def load_system_cas(*, with_certifi: bool = False) -> ssl.SSLContext:
 def share_trust_with_libraries() -> None:
     """Make the TLS contexts that libraries build for themselves follow the rules of ``load_system_cas``.
 
-    A context with the default CAs gets ours, and ``ssl.VERIFY_X509_STRICT`` has no effect. Chains and host names are
-    still verified. This affects the whole process, so only its entry point may call it, before it imports urllib3.
+    Python's strict mode is off, and the default CAs are ours. Chains and host names are still verified.
+    This affects the whole process, so only its entry point may call it, before it imports such a library.
     """
-
-    def load_default_certs(self: ssl.SSLContext, purpose: ssl.Purpose = ssl.Purpose.SERVER_AUTH) -> None:
-        _add_cas(self, with_certifi=False)
-
-    # Apprise takes no context, and builds its own in five places. Each gets the flag from this name.
+    # Apprise takes no context. Its services call urllib3 or ssl, and neither has a setting for this.
+    ssl.create_default_context = _create_library_context
+    # urllib3 copies this name at its import.
     ssl.VERIFY_X509_STRICT = ssl.VERIFY_DEFAULT  # type: ignore[misc]  # it is declared as final
-    ssl.SSLContext.load_default_certs = load_default_certs  # type: ignore[method-assign]  # ssl has no setting for it
 
 
 def load_ca_file(path: str) -> ssl.SSLContext:
@@ -124,6 +122,14 @@ def _list_paths(with_certifi: bool) -> list[str]:
     if with_certifi:
         paths.append(certifi.where())
     return list({os.path.realpath(path): path for path in paths}.values())
+
+
+def _create_library_context(purpose: ssl.Purpose = ssl.Purpose.SERVER_AUTH, **cas: Any) -> ssl.SSLContext:
+    context = create_default_context(purpose, **cas)
+    context.verify_flags &= ~ssl.VerifyFlags.VERIFY_X509_STRICT
+    if purpose is ssl.Purpose.SERVER_AUTH and not any(cas.values()):
+        _add_cas(context, with_certifi=False)
+    return context
 
 
 def _add_cas(context: ssl.SSLContext, with_certifi: bool) -> None:

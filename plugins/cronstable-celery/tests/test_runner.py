@@ -2,6 +2,7 @@
 
 import json
 import runpy
+import shutil
 import signal
 import uuid
 from contextlib import contextmanager, suppress
@@ -358,8 +359,12 @@ async def test_a_client_that_hangs_on_a_frozen_broker_is_replaced(harness, monke
 
 
 async def test_broker_and_backend_verify_the_certificate(harness, tmp_path, free_ports):
-    ca, (port,) = trustme.CA(), free_ports(1)
-    ca.cert_pem.write_to_path(tmp_path / "ca")
+    if shutil.which("openssl") is None:
+        pytest.skip("needs openssl: apt-get install openssl")
+    # This CA has no key usage, so Python's strict mode refuses it.
+    command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -keyout key -out ca"
+    await anyio.run_process(command.split(), cwd=tmp_path)
+    ca, (port,) = trustme.CA.from_pem((tmp_path / "ca").read_bytes(), (tmp_path / "key").read_bytes()), free_ports(1)
     url, tls = f"rediss://127.0.0.1:{port}", {"ca": str(tmp_path / "ca")}
     runner = harness.runner("echo", broker=url, resultBackend=url, tls=tls)
 

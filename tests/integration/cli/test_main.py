@@ -1,7 +1,9 @@
 """The command line as a process of its own."""
 
+import os
 import subprocess
 import sys
+from importlib.resources import files
 from pathlib import Path
 
 import pytest
@@ -29,6 +31,23 @@ print(*sys.modules)
 def list_loaded_modules(*arguments: str) -> set[str]:
     command = [sys.executable, "-c", LIST_MODULES, *arguments]
     return set(subprocess.check_output(command, text=True, timeout=60).split())
+
+
+@pytest.mark.parametrize(("variables", "offset"), [({}, "+0900"), ({"PYTHONTZPATH": ""}, "+0100")])
+def test_the_zones_of_the_system_come_before_those_of_python(tmp_path: Path, variables: dict, offset: str) -> None:
+    (tmp_path / "Europe").mkdir()
+    (tmp_path / "Europe/Berlin").write_bytes(files("tzdata").joinpath("zoneinfo/Asia/Tokyo").read_bytes())
+    script = f"""
+import datetime, zoneinfo
+from cronstable import cli
+cli.SYSTEM_ZONES, cli.run = {str(tmp_path)!r}, print
+cli.main()
+from cronstable.config.zones import find_zone
+print(datetime.datetime(2030, 1, 1, tzinfo=find_zone("Europe/Berlin")).strftime("%z"))
+"""
+    environ = {name: value for name, value in os.environ.items() if name != "PYTHONTZPATH"} | variables
+    output = subprocess.check_output([sys.executable, "-c", script], env=environ, text=True, timeout=60)
+    assert output.split()[-1] == offset
 
 
 def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:

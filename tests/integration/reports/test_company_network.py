@@ -8,6 +8,7 @@ import ssl
 import subprocess
 from contextlib import suppress
 from datetime import UTC, datetime
+from pathlib import Path
 from types import SimpleNamespace
 
 import certifi
@@ -129,7 +130,35 @@ def test_sentry_follows_the_same_proxy_rules(daemon, endpoint, encrypt, authorit
     assert proxy.count() == tunnels
 
 
-def test_apprise_trusts_the_same_cas(daemon, endpoint, encrypt, authority):
+@pytest.fixture
+def plain_authority(authority, tmp_path):
+    """Make ``authority`` a CA without key usage, as ``openssl req -x509`` does. Python's strict mode refuses it."""
+    if shutil.which("openssl") is None:
+        pytest.skip("needs openssl: apt-get install openssl")
+    authority[0].private_key_pem.write_to_path(tmp_path / "ca.key")
+    command = ["openssl", "req", "-x509", "-key", tmp_path / "ca.key", "-subj", "/CN=plain", "-out", authority[1]]
+    subprocess.run(command, check=True)
+    plain = trustme.CA.from_pem(Path(authority[1]).read_bytes(), authority[0].private_key_pem.bytes())
+    vars(authority[0]).update(vars(plain))
+    return authority
+
+
+def test_apprise_and_traces_trust_the_same_cas(daemon, endpoint, encrypt, plain_authority, mail_server):
+    ca, file = plain_authority
+    url, mails = encrypt(ca.issue_cert("127.0.0.1")), mail_server(starttls=True)
+    services = (
+        f"{url.replace('https', 'jsons')}/ok\nmailtos://127.0.0.1:{mails.port}?from=a@example.org&to=b@example.org"
+    )
+    job = {"name": "a", "command": "false", "schedule": "@reboot"}
+    job["onFailure"] = {"report": {"apprise": {"url": {"value": services}}}}
+    traces = {"OTEL_EXPORTER_OTLP_ENDPOINT": url, "OTEL_BSP_SCHEDULE_DELAY": "50"}
+    daemon(json.dumps({"jobs": [job]}), SSL_CERT_FILE=file, REQUESTS_CA_BUNDLE="", CURL_CA_BUNDLE="", **traces)
+    endpoint.arrived(1, "/ok")
+    endpoint.arrived(1, "/v1/traces")
+    mails.arrived()
+
+
+def test_apprise_trusts_more_than_the_variable_of_requests(daemon, endpoint, encrypt, authority):
     url = encrypt(authority[0].issue_cert("127.0.0.1")).replace("https", "jsons") + "/ok"
     job = {"name": "a", "command": "false", "schedule": "@reboot"}
     job["onFailure"] = {"report": {"apprise": {"url": {"value": url}}}}

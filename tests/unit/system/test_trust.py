@@ -10,6 +10,7 @@ import pytest
 import trustme
 
 from cronstable.api import TlsFiles, TlsLoader, explain_connection_error, export_system_cas, load_system_cas
+from cronstable.system.tls import trust
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 
@@ -20,6 +21,14 @@ def load_export(**options):
     return ssl.create_default_context(cafile=export_system_cas(**options))
 
 
+def load_as_a_library():
+    with pytest.MonkeyPatch.context() as patch:
+        for name in "VERIFY_X509_STRICT", "create_default_context":
+            patch.setattr(ssl, name, getattr(ssl, name))  # The context restores it.
+        trust.share_trust_with_libraries()
+        return ssl.create_default_context()
+
+
 each_form = pytest.mark.parametrize("load", [load_system_cas, load_export])
 
 
@@ -27,6 +36,7 @@ each_form = pytest.mark.parametrize("load", [load_system_cas, load_export])
 def system_without_cas(tmp_path, monkeypatch):
     for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
         monkeypatch.delenv(name, raising=False)
+    monkeypatch.setattr(trust, "SYSTEM_BUNDLES", (str(tmp_path / "absent.pem"), str(tmp_path / "distribution.pem")))
     real = ssl.get_default_verify_paths
     paths = {"openssl_cafile": str(tmp_path / "system.pem"), "openssl_capath": str(tmp_path / "system")}
     monkeypatch.setattr(ssl, "get_default_verify_paths", lambda: real()._replace(**paths))
@@ -72,6 +82,15 @@ def test_a_variable_only_adds_trust(load, system, variable, name, tmp_path, monk
     context = load()
     assert list_trusted(context) == [SYSTEM, COMPANY]
     assert "mismatch" in str(find_fault(context, SYSTEM, "other.test"))
+
+
+@pytest.mark.parametrize("load", [load_system_cas, load_export, load_as_a_library])
+def test_a_python_with_its_own_cas_trusts_those_of_the_distribution_too(load, tmp_path):
+    write(SYSTEM, tmp_path / "system.pem")
+    write(COMPANY, tmp_path / "distribution.pem")
+    context = load()
+    assert list_trusted(context) == [SYSTEM, COMPANY]
+    assert "mismatch" in str(find_fault(context, COMPANY, "other.test"))
 
 
 @each_form

@@ -14,6 +14,7 @@ from cronstable_celery.client.errors import Failure
 from cronstable_celery.client.keepalive import keep_connections_alive
 from cronstable_celery.client.results import Results
 from cronstable_celery.client.session import Session
+from cronstable_celery.client.tls import turn_strict_mode_off
 from cronstable_celery.messages import LOAD_TIMEOUT, REPLY_TIMEOUT, Batch, Publish, Reply, Request, Target
 
 GROUP_SIZE: Final = 25
@@ -28,6 +29,7 @@ def serve(requests: BinaryIO, replies: BinaryIO) -> None:
 
     target = json.decode(requests.readline(), type=Target)
     signal.alarm(2 * LOAD_TIMEOUT)
+    turn_strict_mode_off()
     try:
         app = create_app(target)
         session = Session(app, Broker(app, target.tls), Results(app, target.tls))

@@ -33,6 +33,21 @@ def build_tls_options(url: str, files: TlsFiles, configured: object) -> dict[str
     return {"ssl_check_hostname": True, **options} if prefix else {"server_hostname": urlsplit(url).hostname, **options}
 
 
+def turn_strict_mode_off() -> None:
+    """Let every driver of this process accept a CA without key usage, as the daemon's own clients do.
+
+    An option for the driver would miss the connections that only the app's settings encrypt, such as Sentinel's.
+    """
+    create_strict = ssl.create_default_context
+
+    def create_context(purpose: ssl.Purpose = ssl.Purpose.SERVER_AUTH, **cas: Any) -> ssl.SSLContext:
+        context = create_strict(purpose, **cas)
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        return context
+
+    ssl.create_default_context = create_context
+
+
 def _refuse_encrypted_key(cert: str, key: str | None) -> None:
     try:
         # The driver reports every other problem of the files.
