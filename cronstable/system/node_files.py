@@ -3,7 +3,7 @@
 import fcntl
 import hashlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol
@@ -109,25 +109,21 @@ class StateDirectoryFiles:
         return self._directory / f".{prefix}-{digest}"
 
 
-def choose_service_directory(paths: str, own_files: Sequence[str]) -> str:
-    """Return our directory from a variable of systemd, such as ``$LOGS_DIRECTORY``. This blocks.
-
-    systemd sorts the paths, so a site's own directory can come first. The first path with a match for a pattern of
-    ``own_files`` wins, so that data stays in use. Next is the first whose name begins with ``cronstable``.
-    """
-    candidates = paths.split(":")
-    if len(candidates) == 1:
-        return paths
-    for path in filter(os.path.isabs, candidates):
-        if any(next(Path(path).glob(pattern), None) for pattern in own_files):
-            return path
-    named = (path for path in candidates if Path(path).name.startswith("cronstable"))
-    return next(named, candidates[0])
-
-
 def read_state_variable(environ: Mapping[str, str]) -> str:
-    """Return our path in ``$STATE_DIRECTORY``, or an empty text."""
-    return choose_service_directory(environ.get("STATE_DIRECTORY", ""), _STATE_FILES)
+    """Return our path in ``$STATE_DIRECTORY``, or an empty text. With several paths, this blocks.
+
+    systemd sorts the paths, so a site's own directory can come first. A path that has our files stays in use.
+    """
+    paths = environ.get("STATE_DIRECTORY", "").split(":")
+    if len(paths) == 1:
+        return paths[0]
+    in_use = [path for path in paths if os.path.isabs(path) and _has_state_files(Path(path))]
+    named = [path for path in paths if Path(path).name.startswith("cronstable")]
+    return (in_use or named or paths)[0]
+
+
+def _has_state_files(directory: Path) -> bool:
+    return any(any(directory.glob(pattern)) for pattern in _STATE_FILES)
 
 
 def find_state_directory(environ: Mapping[str, str]) -> Path:

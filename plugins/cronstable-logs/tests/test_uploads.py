@@ -196,6 +196,8 @@ def test_the_default_spool_is_the_first_writable_folder(tmp_path, monkeypatch):
     remote = parse({"url": "file:///bucket"}).location
     for environ, expected in [
         ({"LOGS_DIRECTORY": f"{tmp_path}/log:/other", "HOME": f"{tmp_path}/home"}, "log/.spool/"),
+        ({"LOGS_DIRECTORY": f"{tmp_path}/backups:{tmp_path}/cronstable"}, "cronstable/.spool/"),
+        ({"LOGS_DIRECTORY": f"{tmp_path}/log:{tmp_path}/cronstable"}, "log/.spool/"),  # The first case has used it.
         ({"HOME": f"{tmp_path}/home"}, "home/.cache/cronstable/spool/"),
         ({"HOME": f"{tmp_path}/file"}, f"tmp/cronstable-spool-{os.geteuid()}/"),
     ]:

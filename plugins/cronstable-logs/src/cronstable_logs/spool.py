@@ -84,7 +84,7 @@ class Spool:
 
     def _choose_default(self) -> str:
         """Return the first default folder that this user owns or can create."""
-        logs = self._environ.get("LOGS_DIRECTORY", "").partition(":")[0]
+        logs = _choose_logs_directory(self._environ.get("LOGS_DIRECTORY", "").split(":"))
         home = self._environ.get("HOME", "")
         cache = self._environ.get("XDG_CACHE_HOME") or (home and os.path.join(home, ".cache"))
         for top, name in ((logs, ".spool"), (cache, "cronstable/spool"), (None, f"cronstable-spool-{os.geteuid()}")):
@@ -94,6 +94,13 @@ class Spool:
                     if os.lstat(path).st_uid == os.geteuid() and os.access(path, os.W_OK):
                         return path
         raise StoreFailure(errno.EACCES, "no default folder is writable")
+
+
+def _choose_logs_directory(paths: list[str]) -> str:
+    """Return ours among the paths that systemd has sorted. One with a spool comes first, as logs may wait there."""
+    in_use = [path for path in paths if path and os.path.isdir(os.path.join(path, ".spool"))]
+    named = [path for path in paths if os.path.basename(path).startswith("cronstable")]
+    return (in_use or named or paths)[0]
 
 
 def _try_lock(folder: str) -> int | None:
