@@ -8,7 +8,7 @@ from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.model.job import Job, Json, choose_hook_key
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.manager import Provided
-from cronstable.system.resource_limits import is_resource_limit
+from cronstable.system.resource_limits import is_local_fault
 from cronstable_daemon.engine.reporting.group_window import takes_groups
 
 
@@ -40,7 +40,7 @@ class SectionParser:
                 self._settings[key] = parse_notifier_settings(self._notifiers[name].descriptor, section)
             except Exception as error:  # noqa: BLE001 - the parse function comes from a plugin
                 # The error is logged at delivery, unless the address turns out to be empty.
-                if is_resource_limit(error):
+                if is_local_fault(error):
                     return error
                 self._settings[key] = error
         return self._settings[key]
