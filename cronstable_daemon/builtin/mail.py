@@ -398,7 +398,7 @@ class Mail:
         program = self._settings.server
         addresses = (getaddresses([self._settings.sender])[0][1], *self._settings.receivers)
         needs_utf8 = not all(map(str.isascii, addresses))  # The part before the @ has no ASCII form.
-        content = mail.as_bytes(policy=mail.policy.clone(linesep="\n", utf8=needs_utf8)).decode()
+        content = mail.as_bytes(policy=SMTP.clone(linesep="\n", utf8=needs_utf8)).decode()
         starts = range(0, len(content), _PART_LENGTH)
         parts = {f"CRONSTABLE_MAIL_{start}": content[start : start + _PART_LENGTH] for start in starts}
         script = "printf %s " + " ".join(f'"${name}"' for name in parts) + ' | "$@"'
