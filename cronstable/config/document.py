@@ -40,6 +40,15 @@ class Map(dict[str, Json]):
     at: int
 
 
+class Null(Map):
+    """A written ``null`` where only a mapping is allowed. A key whose lines are commented out is a plain ``Map``."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return "null"  # Caches are keyed by this text.
+
+
 class Seq(list[Json]):
     """A YAML sequence. ``at`` is the index of its first item in ``YamlDocument.positions``."""
 

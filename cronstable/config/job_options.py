@@ -11,6 +11,7 @@ from typing import Any, Final
 from msgspec import Struct, field
 
 from cronstable.config.envfile import EnvFileError, parse_env_file
+from cronstable.config.inherited_reporters import check_inheritance, inherit_reporters
 from cronstable.config.merge import Layer, deep_merge
 from cronstable.config.problems import HostProblem, LookupProblem, classify_read_error
 from cronstable.config.report_sections import check_observer, check_reporters
@@ -38,7 +39,7 @@ _THRESHOLDS: Final = ("maxTimeSinceSuccessSeconds", "lateAfterSeconds", "maxRunt
 type _Pairs = tuple[tuple[str, str], ...]
 
 
-def digest(keys: Mapping[str, Json]) -> bytes:
+def digest(keys: Mapping[str, Json] | Sequence[Mapping[str, Json]]) -> bytes:
     """Hash job keys and their values into a short cache key."""
     return hashlib.blake2b(repr(keys).encode("utf-8", "surrogatepass"), digest_size=16).digest()
 
@@ -52,18 +53,23 @@ def _drop_defaults(schema: JsonSchema, section: Json) -> Json:
 
 
 class FileDefaults(Struct):
-    """The merged defaults of a file. ``layers`` are their sources, highest priority first. ``key`` is their hash."""
+    """The merged defaults of a file. ``layers`` are their sources, highest priority first. ``key`` is their hash.
+
+    ``levels`` has the valid keys of each layer, in the order of the merge.
+    """
 
     merged: Mapping[str, Json] = field(default_factory=dict)
     layers: tuple[Layer, ...] = ()
     key: bytes = b""
+    levels: tuple[Mapping[str, Json], ...] = ()
 
     def put_over(self, below: FileDefaults) -> FileDefaults:
         """Return these defaults merged over those that have a lower priority."""
         if not below.layers:
             return self
         merged = deep_merge(below.merged, self.merged)
-        return FileDefaults(merged, (*self.layers, *below.layers), digest(merged))
+        levels = (*below.levels, *self.levels)
+        return FileDefaults(merged, (*self.layers, *below.layers), digest(levels), levels)
 
 
 class JobSettings(Struct, frozen=True):
@@ -112,10 +118,14 @@ class OptionsBuilder(Struct):
                 if keys.get(name) == []:
                     # Other lists add to the inherited one. An empty list can only mean to drop it.
                     merged = {**merged, name: []}
-            self._cache[key] = self._prepare(_tie_to_server(merged))
+            self._cache[key] = self._prepare(_tie_to_server(merged), (*defaults.levels, keys))
         return self._cache[key]
 
-    def _prepare(self, merged: Mapping[str, Json]) -> JobSettings:
+    def resolve_defaults(self, defaults: FileDefaults) -> Mapping[str, Json]:
+        """Return the merged defaults with the reporters that a job would inherit."""
+        return {**defaults.merged, **inherit_reporters(defaults.merged, defaults.levels, self.job_rule)}
+
+    def _prepare(self, merged: Mapping[str, Json], levels: Sequence[Mapping[str, Json]]) -> JobSettings:
         fields: dict[str, object] = {_FIELD_BY_KEY[key]: value for key, value in merged.items() if key in _FIELD_BY_KEY}
         user = merged.get("user")
         fields["has_other_user"] = isinstance(user, str | int) and is_other_user(user)
@@ -144,7 +154,10 @@ class OptionsBuilder(Struct):
         # With a `user`, each run looks up the home on its own node.
         if isinstance(directory, str) and fields.get("user") is None:
             fields["working_directory"] = self._expand_home(directory)
-        raw, problems = self._share_raw({k: v for k, v in merged.items() if k not in _FIELD_BY_KEY})
+        if hooks := inherit_reporters(merged, levels, self.job_rule):
+            fields["merged_hooks"] = {key: merged[key] for key in hooks}
+        raw, problems = self._share_raw({k: v for k, v in merged.items() if k not in _FIELD_BY_KEY} | hooks)
+        problems += tuple(check_inheritance(merged, hooks, levels, self.environ))
         fields["raw"] = raw
         options = JobOptions(**fields)  # type: ignore[arg-type]  # the schema has checked each of them
         zone, unknown = self._find_zone(options)

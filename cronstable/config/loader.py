@@ -233,7 +233,7 @@ class _Loader(Struct):
         return {**self.top.sections, "cluster": {**cluster.section, **in_force}}
 
     def _list_refusal_reporters(self, node: str) -> tuple[Section, ...]:
-        job_keys = [*(defaults.merged for defaults in self._done.values()), *self.options.list_raw_keys()]
+        job_keys = [*map(self.options.resolve_defaults, self._done.values()), *self.options.list_raw_keys()]
         notify = self.top.sections.get("notify", {})
         return list_refusal_reporters(notify, self.job_set.shared.merged, job_keys, {node, self.hostname})
 
@@ -445,6 +445,7 @@ class _Loader(Struct):
         """Load the included files and merge this file's defaults over theirs."""
         merged: Mapping[str, Json] = {}
         layers: tuple[Layer, ...] = ()
+        levels: tuple[Mapping[str, Json], ...] = ()
         chain = (*parents, os.path.realpath(source.path))
         for i, path in list_includes(root):
             if any(problem.path == ("include", i) for problem in unset):
@@ -453,10 +454,11 @@ class _Loader(Struct):
             inherited = self._include(source, i, target, chain)
             merged = deep_merge(merged, inherited.merged)
             layers = (*inherited.layers, *layers)
+            levels += inherited.levels
             if len(layers) > MAX_DEFAULTS:
                 message = f"this file inherits more than {MAX_DEFAULTS} `defaults` sections"
                 self._abort(source, Problem(("include", i), message, hint="include each file once"))
-        included = FileDefaults(merged, layers)
+        included = FileDefaults(merged, layers, levels=levels)
         return _read_defaults(source.document, "defaults", checked).put_over(included)
 
     def _include(self, source: Source, i: int, target: str, chain: tuple[str, ...]) -> FileDefaults:
@@ -509,7 +511,7 @@ def _read_defaults(document: YamlDocument, section: str, checked: Validation) ->
     paths = (*checked.invalid_paths, *(problem.path for problem in checked.problems))
     bad = {path[1] for path in paths if len(path) > 1 and path[0] == section}
     valid = {key: value for key, value in written.items() if key not in bad}
-    return FileDefaults(valid, (Layer(document, (section,)),), digest(valid))
+    return FileDefaults(valid, (Layer(document, (section,)),), digest(valid), levels=(valid,))
 
 
 def _list_jobs(root: Map) -> list[Json]:

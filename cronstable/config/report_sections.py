@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
+from cronstable.config.bound_secrets import remove_binding
 from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.problems import MachineProblem, classify, prefix_paths
 from cronstable.config.schema import fill_defaults
@@ -12,6 +13,7 @@ from cronstable.config.validation.secrets import check_secrets
 from cronstable.model.finding import KeyPath, Problem, ProblemKind, Severity
 from cronstable.model.job import MASK_KEY, Json
 from cronstable.plugin.descriptors import NotifierBackend, ObserverProvider
+from cronstable.plugin.errors import NotDelivered
 from cronstable.plugin.manager import Plugins, Provided
 
 ADDRESS_KEYS: Final = ("url", "dsn")
@@ -28,12 +30,20 @@ def owns_mask_key(backend: NotifierBackend) -> bool:
 def parse_notifier_settings(backend: NotifierBackend, section: Mapping[str, Json]) -> object:
     """Parse a reporter's section into the settings for its factory. Return None if it has no destination.
 
+    Only the result of ``prepare_to_send`` gives settings that may be sent.
     Raises ``InvalidSettings``. A faulty plugin may raise any other exception.
     """
     if not owns_mask_key(backend):
         section = {key: value for key, value in section.items() if key != MASK_KEY}
-    filled = fill_defaults(backend.schema or {}, section)
+    filled = fill_defaults(backend.schema or {}, remove_binding(section))
     return backend.parse(filled) if backend.parse is not None else filled
+
+
+def parse_to_send(backend: NotifierBackend, allowed: Mapping[str, Json]) -> object:
+    """Parse the result of ``prepare_to_send``. Without its secrets, a section may seem to be off."""
+    if (settings := parse_notifier_settings(backend, allowed)) is None:
+        raise NotDelivered("the inherited secrets were written for another host, and this host has none")
+    return settings
 
 
 def check_destination(
@@ -102,7 +112,7 @@ def check_reporters(
             yield from problems
             continue
         try:
-            yield from _review_secrets(provided.descriptor, section, problems)
+            yield from _review_secrets(provided.descriptor, remove_binding(section), problems)
             settings = parse_notifier_settings(provided.descriptor, section) if has_address else None
             if settings is not None and provided.descriptor.check is not None:
                 yield from prefix_paths((*path, name), provided.descriptor.check(settings))

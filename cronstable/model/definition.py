@@ -16,10 +16,11 @@ from typing import Final
 
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.fingerprint import REDACTED, REPORTER_DEFAULTS, drop_defaults, dump_canonical
-from cronstable.model.job import SECRET_SOURCES, Job, JobOptions, Json
+from cronstable.model.job import BOUND_KEY, SECRET_SOURCES, Job, JobOptions, Json
 from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS
 from cronstable.model.policies import RETRY_DEFAULTS, FailsWhen
-from cronstable.model.redaction import contains_secret, is_secret_path, looks_secret
+from cronstable.model.redaction import contains_secret, is_secret_path
+from cronstable.model.secret_names import looks_secret
 
 _PLAIN_KEYS: Final = {key.field: key.name for key in JOB_KEYS.values() if key.name not in ("failsWhen", "environment")}
 KEY_OF_FIELD: Final[Mapping[str, str]] = MappingProxyType(
@@ -151,7 +152,9 @@ def _drop_hook_defaults(hook: Mapping[str, Json]) -> dict[str, Json]:
 
 
 def _drop_block_defaults(block: Json, defaults: Mapping[str, Json]) -> Json:
-    return drop_defaults(block, defaults) if isinstance(block, Mapping) else block
+    if not isinstance(block, Mapping):
+        return block
+    return {key: value for key, value in drop_defaults(block, defaults).items() if key != BOUND_KEY}
 
 
 def _mask(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *, in_secret: bool = False) -> Json:

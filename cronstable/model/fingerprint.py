@@ -15,7 +15,7 @@ from types import MappingProxyType
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule_text
 from cronstable.cron.lint import get_zone_name
-from cronstable.model.job import MASK, SECRET_SOURCES, Job, JobOptions, Json, read_key
+from cronstable.model.job import MASK, SECRET_SOURCES, Job, JobOptions, Json, get_merged_hook, read_key
 from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS, InId
 from cronstable.model.policies import RETRY_DEFAULTS
 
@@ -152,7 +152,7 @@ def _dump_options(options: JobOptions, env: list[str], rule_keys: Mapping[str, J
     if params := options.params:
         document["params"] = {name: _normalise_param(param) for name, param in params.items()}
     for hook in ("onFailure", "onPermanentFailure", "onSuccess"):
-        if canonical := _normalise_hook(options.raw.get(hook)):
+        if canonical := _normalise_hook(get_merged_hook(options, hook)):
             document[hook] = canonical
     return dump_canonical(_normalise_numbers(document))
 

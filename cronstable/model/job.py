@@ -26,6 +26,8 @@ type Json = None | bool | int | float | str | list[Json] | dict[str, Json]
 MASK: Final = "[redacted]"
 MASK_KEY: Final = "maskSecrets"
 """The key with which a reporter's section asks for unmasked output."""
+BOUND_KEY: Final = "$bound"
+"""The key under which the loader notes in a reporter's section for which hosts its secrets were written."""
 SECRET_SOURCES = frozenset({"value", "fromFile", "fromEnvVar"})
 """The keys of a mapping that configures a secret."""
 
@@ -47,6 +49,7 @@ class JobOptions:
     ``named_variables``: the daemon's variables that such a job gets because its command names them.
     ``is_alert_implied``: the job's ``alert`` comes from the ``MAILTO`` of its crontab.
     ``hides_params_by_name``: a parameter whose name suggests a secret is one. A runner may rule that out.
+    ``merged_hooks``: the plain merge of each hook for which ``raw`` has less, or has more about its hosts.
 
     The properties read ``raw``, or else return the key's default.
     """
@@ -83,6 +86,7 @@ class JobOptions:
     hides_params_by_name: bool = field(default=False, compare=False, repr=False)
     named_variables: tuple[str, ...] = field(default=(), compare=False, repr=False)
     is_alert_implied: bool = field(default=False, compare=False, repr=False)
+    merged_hooks: Mapping[str, Json] = field(default_factory=lambda: _NO_KEYS, repr=False)
 
     @property
     def archive_output(self) -> bool:
@@ -236,6 +240,11 @@ class JobOptions:
     def build_schemas() -> dict[str, Mapping[str, Any]]:
         """Return the JSON Schema of each job key that the host itself reads, by its dotted path within a job."""
         return {name: key.build_schema() for name, key in JOB_KEYS.items() if key.schema}
+
+
+def get_merged_hook(options: JobOptions, key: str) -> Json:
+    """Return a hook as release 3.0 has merged it. Stored and shared hashes are computed from that form."""
+    return options.merged_hooks.get(key, options.raw.get(key))
 
 
 def has_on_paused(options: JobOptions) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Hashable, Mapping
 from functools import cached_property
 from typing import Any, Final
 
-from cronstable.config.document import Map, Seq
+from cronstable.config.document import Map, Null, Seq
 from cronstable.cron.lengths import SECONDS_FORMAT, parse_length
 from cronstable.model.job import SECRET_SOURCES, Json
 from cronstable.plugin.descriptors import JsonSchema
@@ -196,7 +196,7 @@ def _convert_null(text: str, types: frozenset[str]) -> Json:
     if "string" in types:
         return text
     if "object" in types:
-        return _place_empty(Map())
+        return _place_empty(Null() if text else Map())
     if "array" in types:
         return _place_empty(Seq())
     return text

@@ -8,7 +8,8 @@ import anyio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.config.report_sections import ADDRESS_KEYS
+from cronstable.config.bound_secrets import prepare_to_send
+from cronstable.config.report_sections import ADDRESS_KEYS, parse_to_send
 from cronstable.messages.notifier_calls import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN, describe_error
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import ClosesIncidents, HasReceivers, HasSendTimeout, Message, Notifier
@@ -77,10 +78,11 @@ async def _create_notifier(destination: Destination, host: Host) -> Notifier:
         address = SecretSource.of(value) if isinstance(value, Mapping) else None
         if address is not None and await address.reveal_optional(host) is None:
             raise NotDelivered(f"the reporter is off, because its `{key}` is empty or not set here")
+    allowed = await prepare_to_send(destination.section, host)
 
     def create() -> Notifier:
         factory = load_factory(destination.provided.descriptor.factory, destination.provided)
-        return cast(Notifier, factory(destination.parse(), host))
+        return cast(Notifier, factory(parse_to_send(destination.provided.descriptor, allowed), host))
 
     return await host.threads.run(create, timeout=CREATE_TIMEOUT, lane="notify")
 

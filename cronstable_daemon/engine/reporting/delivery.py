@@ -20,14 +20,15 @@ from anyio.abc import TaskGroup
 from attrs import define
 from msgspec import Struct, field, structs
 
+from cronstable.config.bound_secrets import prepare_to_send
 from cronstable.config.loaded import LoadedConfig
-from cronstable.config.report_sections import ADDRESS_KEYS
+from cronstable.config.report_sections import ADDRESS_KEYS, parse_to_send
 from cronstable.messages.group_text import list_jobs
 from cronstable.messages.notifier_calls import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN, describe_error
 from cronstable.model.clock import Seconds
 from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import PROBLEM_EVENTS
-from cronstable.model.job import MASK_KEY, Json
+from cronstable.model.job import BOUND_KEY, MASK_KEY, Json
 from cronstable.model.output import discard_output, fit_into_queue, shorten_output
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import (
@@ -156,6 +157,7 @@ class _Target(Struct, eq=False):
     backlog: Backlog[QueuedMessage] = field(default_factory=Backlog)
     wake: anyio.Event = field(default_factory=anyio.Event)
     notifier: Notifier | None = None
+    allowed: Mapping[str, Json] | None = None  # what the host of a section with `BOUND_KEY` may get
 
     @property
     def name(self) -> str:
@@ -404,7 +406,7 @@ class MessageDeliverer:
             notifier = await self._create_notifier(target)
             deadline = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
         except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
-            is_temporary = isinstance(error, FactoryError | TimeoutError) or is_local_fault(error)
+            is_temporary = isinstance(error, FactoryError | TimeoutError | UnreadableSecret) or is_local_fault(error)
             entry.met_local_fault |= is_temporary
             return await self._explain(entry, error), is_temporary
         attempt = 1
@@ -432,11 +434,20 @@ class MessageDeliverer:
             target.settings = self._sections.parse(target.name, target.section)
         if isinstance(target.settings, Exception):
             raise target.settings.with_traceback(None)
+        if BOUND_KEY in target.section:
+            await self._follow_host(target)
         if target.notifier is None:
             # A notifier is created in a thread, because its imports could block the event loop.
             make = partial(self._make, target.provided, target.settings, self._host)
             target.notifier = await self._host.threads.run(make, timeout=CREATE_TIMEOUT, lane="notify")
         return target.notifier
+
+    async def _follow_host(self, target: _Target) -> None:
+        """Give the target the settings for its present host. A secret address can change between two messages."""
+        allowed = await prepare_to_send(target.section, self._host)
+        if allowed != target.allowed:
+            target.settings = parse_to_send(target.provided.descriptor, allowed)
+            target.allowed, target.notifier = allowed, None
 
     async def _send(self, target: _Target, notifier: Notifier, entry: QueuedMessage) -> None:
         if entry.rest is not None or not isinstance(notifier, HasReceivers):

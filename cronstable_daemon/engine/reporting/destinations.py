@@ -13,9 +13,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from cronstable.config.bound_secrets import remove_binding
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.hooks import FAILURE_EVENTS
-from cronstable.model.job import Job, Json, choose_hook_key, get_alert_policy
+from cronstable.model.job import Job, Json, choose_hook_key, get_alert_policy, get_merged_hook
 from cronstable_daemon.engine.reporting.rules.alerts import ALERT, Incident
 
 HOOKS: Final = (ALERT, "onLate", *FAILURE_EVENTS)
@@ -28,6 +29,7 @@ class Destinations:
     def __init__(self, loaded: LoadedConfig) -> None:
         self._loaded = loaded
         self._sections: dict[str, dict[str, Json]] = {}
+        self._seen: set[tuple[str, str, str]] = set()  # job, hook and hash
         self._searched: Mapping[str, Job] | None = None
 
     def note(self, incident: Incident, job: Job, hooks: Iterable[str]) -> Incident:
@@ -47,7 +49,18 @@ class Destinations:
 
     def list_changed(self, incident: Incident, job: Job) -> list[str]:
         """Return the incident's hooks for which the job now has other reporters, or none."""
-        return [hook for hook, digest in incident.destinations.items() if digest != self._add(job, hook)]
+        return [hook for hook, digest in incident.destinations.items() if self._has_changed(job, hook, digest)]
+
+    def _has_changed(self, job: Job, hook: str, digest: str) -> bool:
+        """Release 3.0 has hashed the block without the effect of ``null``, and an upgrade is no edit.
+
+        An edit that only adds a ``null`` while the daemon is down looks the same, so its page stays open.
+        """
+        if digest == self._add(job, hook):
+            return False
+        if (job.name, hook, digest) in self._seen:
+            return True
+        return digest != _hash_reporters(get_merged_hook(job.options, choose_hook_key(job.options, hook)))
 
     def find_section(self, incident: Incident, hook: str) -> dict[str, Json] | None:
         """Return the section that a hook of the incident has used, if it is still known."""
@@ -69,14 +82,23 @@ class Destinations:
         return found
 
     def _add(self, job: Job, hook: str) -> str | None:
-        """Remember the section of a hook, and return its hash. That is far too short to reveal a secret."""
+        """Remember the section of a hook, and return its hash."""
         section = job.options.raw.get(choose_hook_key(job.options, hook))
-        if not isinstance(section, Mapping) or not section.get("report"):
+        if not isinstance(section, Mapping) or (digest := _hash_reporters(section)) is None:
             return None
-        text = json.dumps(section["report"], sort_keys=True, default=str)
-        digest = hashlib.blake2b(text.encode("ascii"), digest_size=3).hexdigest()
         self._sections[digest] = {key: section[key] for key in _DELIVERY_KEYS if key in section}
+        self._seen.add((job.name, hook, digest))
         return digest
+
+
+def _hash_reporters(section: Json) -> str | None:
+    """Return the hash of a hook's ``report``, or None. It is far too short to reveal a secret."""
+    report = section.get("report") if isinstance(section, Mapping) else None
+    if not isinstance(report, Mapping) or not report:
+        return None
+    plain = {name: remove_binding(each) if isinstance(each, Mapping) else each for name, each in report.items()}
+    text = json.dumps(plain, sort_keys=True, default=str)
+    return hashlib.blake2b(text.encode("ascii"), digest_size=3).hexdigest()
 
 
 def replace_sections(job: Job, sections: Mapping[str, Json]) -> Job:
