@@ -113,7 +113,6 @@ lazy from cronstable.model.policies import FailsWhen as FailsWhen
 lazy from cronstable.model.policies import OnMissed as OnMissed
 lazy from cronstable.model.printable import is_printable as is_printable
 lazy from cronstable.model.printable import strip_controls as strip_controls
-lazy from cronstable.model.redaction import is_secret_variable as is_secret_variable
 lazy from cronstable.model.redaction import list_secret_parts as list_secret_parts
 lazy from cronstable.model.repair_list import RepairList as RepairList
 lazy from cronstable.model.repair_plan import RepairPlan as RepairPlan
@@ -132,6 +131,7 @@ lazy from cronstable.model.runs import RunKey as RunKey
 lazy from cronstable.model.runs import RunRecord as RunRecord
 lazy from cronstable.model.runs import Trigger as Trigger
 lazy from cronstable.model.runs import merge_rows as merge_rows
+lazy from cronstable.model.secret_names import is_secret_variable as is_secret_variable
 lazy from cronstable.plugin.calendar_source import CalendarContext as CalendarContext
 lazy from cronstable.plugin.calendar_source import CalendarDates as CalendarDates
 lazy from cronstable.plugin.contract.cluster_runs import ClusterRuns as ClusterRuns

@@ -11,7 +11,8 @@ from cronstable.config.jobs import JobCollector
 from cronstable.config.shell_variables import LOGIN_VARIABLE, list_used
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import SECRET_SOURCES, Job, Json, gets_named_variables
-from cronstable.model.redaction import is_secret_variable, list_secret_parts
+from cronstable.model.redaction import list_secret_parts
+from cronstable.model.secret_names import is_secret_variable
 from cronstable.system.share_reads import read_in_time
 
 _GIVEN_ANYWAY: Final = re.compile(

@@ -19,7 +19,7 @@ from cronstable.config.validation.conversion import Rule, convert
 from cronstable.config.validation.messages import quote
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import MASK, Json
-from cronstable.model.redaction import is_secret_variable
+from cronstable.model.secret_names import is_secret_variable
 from cronstable.plugin.descriptors import JsonSchema
 
 _VARIABLE: Final = r"\$\{[A-Za-z_][A-Za-z0-9_]*(:-[^}]*)?\}"

@@ -18,8 +18,8 @@ from typing import Final
 
 from cronstable.model.job import Job
 from cronstable.model.job_edits import reads_name
-from cronstable.model.redaction import is_secret_variable
 from cronstable.model.runs import RunRecord, is_skipped_start
+from cronstable.model.secret_names import is_secret_variable
 
 KEYS_PER_NAME: Final = 8
 

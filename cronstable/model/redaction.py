@@ -9,7 +9,6 @@ from urllib.parse import unquote, unquote_plus
 
 from cronstable.model.job import MASK, SECRET_SOURCES, Json
 from cronstable.model.secret_names import is_plain_setting, key_looks_secret, looks_secret
-from cronstable.model.secret_names import is_secret_variable as is_secret_variable
 
 MIN_SECRET_LENGTH: Final = 4
 """The length of the shortest secret that is redacted. Masking shorter ones would only garble the text."""

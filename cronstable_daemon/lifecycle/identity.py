@@ -14,7 +14,7 @@ from cronstable.config.shell_variables import LOGIN_VARIABLE
 from cronstable.model.crontab_lines import is_named_by_line
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, Json
-from cronstable.model.redaction import is_secret_variable
+from cronstable.model.secret_names import is_secret_variable
 from cronstable.plugin.contract.state_store import Topology
 from cronstable.system.connection import redact_urls
 

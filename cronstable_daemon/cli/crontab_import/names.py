@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from cronstable.config.crontabs.reader import CronLine
 from cronstable.config.shell_work import find_work, is_guard, list_commands, split_commands
-from cronstable.model.redaction import looks_secret
+from cronstable.model.secret_names import looks_secret
 
 _NEEDS_ARGUMENT: Final = re.compile(
     r"artisan|console|manage\.py|django-admin|flask|rake|rails|occ|wp|drush|magento|yii|spark|npm|yarn|pnpm|make"

@@ -15,9 +15,9 @@ from msgspec import structs
 from cronstable.config import Config
 from cronstable.model.job import MASK, Job, reads_stdout
 from cronstable.model.job_names import JobNames
-from cronstable.model.redaction import is_secret_variable
 from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger
+from cronstable.model.secret_names import is_secret_variable
 from cronstable.plugin.contract.runner import read_no_site
 from cronstable.plugin.manager import Plugins
 from cronstable.process.process_scan import create_scanner

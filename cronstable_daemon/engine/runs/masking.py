@@ -12,7 +12,8 @@ from cronstable.config.envfile import EnvFileError, read_env_file
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, JobOptions, Json, reads_stdout
 from cronstable.model.printable import strip_controls
-from cronstable.model.redaction import Mask, find_secret_sources, is_secret_variable
+from cronstable.model.redaction import Mask, find_secret_sources
+from cronstable.model.secret_names import is_secret_variable
 from cronstable.plugin.contract.notifier import Message, Report
 from cronstable.plugin.contract.system import Threads
 from cronstable.system.background_tasks import Work

@@ -9,8 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.api import Pause, RecordsUnreadable, Resume, StartRun
-from cronstable.model.redaction import MASK, Mask, find_secret_sources, is_secret_variable, looks_secret
+from cronstable.model.redaction import MASK, Mask, find_secret_sources
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger, merge_rows
+from cronstable.model.secret_names import is_secret_variable, looks_secret
 from cronstable.testing.clock import run_virtual, until
 from cronstable_daemon.engine.state.output_archive import MAX_ARCHIVED_BYTES, keep_tail
 from cronstable_daemon.engine.state.rules.records import decode, decode_run, encode, encode_run, make_stream_name

@@ -2,7 +2,8 @@
 
 import pytest
 
-from cronstable.model.redaction import Mask, contains_secret, is_secret_variable, looks_secret
+from cronstable.model.redaction import Mask, contains_secret
+from cronstable.model.secret_names import is_secret_variable, looks_secret
 
 READABLE = {
     "login shell": """PWD=/srv OLDPWD=/usr PWD=/builds/x7Kq9_2b/shop HOME=/root XAUTHORITY=/home/ann/.Xauthority
