@@ -68,6 +68,7 @@ class LateStartQueue(RunObserver):
         self._line: list[_Start] = []  # a heap of the starts that wait for a place; some may have been skipped since
         self._places: dict[_Start, float] = {}  # the boot time at which each is free again
         self._leading: set[str] = set()  # the jobs with a late run that their further times wait for
+        self._children: dict[str, list[str]] = {}  # by job: the children that stay here until its oldest time leaves
         self._not_before = 0.0  # a boot time
         self._woken = EventWakeup()
 
@@ -119,16 +120,28 @@ class LateStartQueue(RunObserver):
     def _start_ready(self, boot: float) -> None:
         changed, self._changed = self._changed, {}
         for start in sorted(filter(None, map(self._find_next, changed))):
-            # A job with a parent or a pool takes no place. It may wait for a job that needs one.
-            if self._admissions.covers(start[1]):
-                self._start(start)
-            else:
+            if not self._admissions.covers(start[1]):
                 heapq.heappush(self._line, start)
+            elif (parent := self._find_waiting_parent(start)) is not None:
+                # If the parent's next time replaces its waiting one, the same must happen to the child.
+                self._children.setdefault(parent, []).append(start[1])
+            else:
+                self._start(start)  # A job with a parent or a pool takes no place. It may wait for one that needs it.
         while self._line and len(self._places) < PLACES:
             start = heapq.heappop(self._line)
             if self._find_next(start[1]) == start:
                 self._places[start] = boot + PLACE_TIME
                 self._start(start)
+
+    def _find_waiting_parent(self, start: _Start) -> str | None:
+        at, name = start
+        parents = (parent for scope in self._loaded.config.rules.scopes.get(name, ()) for parent in scope.parents)
+        for parent in parents:
+            times = self._waiting.get(parent)
+            # A plugin's rule may name the job itself.
+            if parent != name and times and times[0] <= at:
+                return parent
+        return None
 
     def _find_next(self, name: str) -> _Start | None:
         """Skip the job's oldest times if they no longer start. Return the next one, unless it waits for a run."""
@@ -180,6 +193,8 @@ class LateStartQueue(RunObserver):
         del self._waiting[name][0]
         if not self._waiting[name]:
             del self._waiting[name]
+        for child in self._children.pop(name, ()):
+            self._look_at(child)
 
     def _describe(self, name: str, at: EpochSeconds) -> StoredWait:
         return StoredWait(self._loaded.node, name, at, is_late=True, left_at=self._clock.now().wall)

@@ -342,6 +342,18 @@ async def test_a_waiting_time_gives_way_to_the_next_one_or_to_its_deadline():
         assert site.messages == []
 
 
+@pytest.mark.parametrize(("schedule", "at"), [("3 8 * * *", 180), ("2-4 8 * * *", 240)], ids=["waits", "is replaced"])
+@virtual
+async def test_a_child_follows_a_parent_that_waits_for_a_place_through_a_restart(schedule, at):
+    site = Site(*CROWD, CHILD, job(schedule, **ALERT))
+    site.lasts = 25
+    async with after_gap(site, "restart") as node:
+        node = await site.restart(node)
+        await site.wait_until(340)
+        assert (site.list_times(), site.list_times("child"), site.messages) == ([at], [at], [])
+        assert (await type_in(node, "audit --to-repair")).code == 0
+
+
 @pytest.mark.parametrize("state", ["local", "shared"])
 @pytest.mark.parametrize("end", ["stop", "handover", "long stop", "crash"])
 @virtual
