@@ -49,7 +49,7 @@ class JobOptions:
     ``named_variables``: the daemon's variables that such a job gets because its command names them.
     ``is_alert_implied``: the job's ``alert`` comes from the ``MAILTO`` of its crontab.
     ``hides_params_by_name``: a parameter whose name suggests a secret is one. A runner may rule that out.
-    ``merged_hooks``: the plain merge of each hook for which ``raw`` has less, or has more about its hosts.
+    ``merged_hooks``: the plain merge of each hook that ``null`` or a change of host has altered in ``raw``.
 
     The properties read ``raw``, or else return the key's default.
     """
