@@ -130,7 +130,7 @@ class SecretReader:
     ) -> list[str]:
         """Return the secrets that are in no file."""
         values = [*self._inherited, *list_given()]
-        sources = [*sources, *find_secret_sources(None if job is None else job.options.raw)]
+        sources = [*sources, *_find_job_sources(_NO_OPTIONS if job is None else job.options)]
         values += (str(each.get("value") or self._environ.get(str(each.get("fromEnvVar")), "")) for each in sources)
         if job is not None:
             values += _select_secrets(job.options.environment)
@@ -247,8 +247,13 @@ def _list_files(sources: Iterable[Mapping[str, Json]]) -> set[_File]:
     return {_File(path) for path in paths if isinstance(path, str)}
 
 
+def _find_job_sources(options: JobOptions) -> Iterator[Mapping[str, Json]]:
+    """Yield the secrets of a job's keys. The job can still print those of a reporter that it has dropped."""
+    return find_secret_sources([options.raw, options.merged_hooks])
+
+
 def _list_job_files(options: JobOptions) -> set[_File]:
-    files = _list_files(find_secret_sources(options.raw)) | {_File(path) for _, path in options.secret_files}
+    files = _list_files(_find_job_sources(options)) | {_File(path) for _, path in options.secret_files}
     if options.env_file is None:
         return files
     return files | {_File(options.env_file, is_env_file=True)}

@@ -75,3 +75,16 @@ async def test_null_closes_an_open_page_after_an_edit_but_not_after_the_upgrade(
         await anyio.sleep(200)
     assert [action for _, action in fleet.pages] == actions
     assert change == "edit" or len(fleet.messages) == sent
+
+
+@virtual
+async def test_the_secret_of_a_dropped_reporter_stays_masked():
+    class Printing(Fleet):
+        def script(self, process):
+            process.stderr = b"https://pager.test/ is down"
+
+    job = {**PAY, "onFailure": {"report": {"webhook": None, **REPORT["report"]}}}
+    async with Printing(job, sharedDefaults={"onFailure": {"report": {"webhook": SHARED}}}).running() as fleet:
+        await (await fleet.start()).do(StartRun("pay"))
+        await anyio.sleep(5)
+    assert [message.record.stderr.strip() for message in fleet.messages] == ["[redacted] is down"]
