@@ -317,7 +317,7 @@ class IncidentKeeper:
             return
         job = self._gate.configured.get(incident.job)
         row = decode_run(incident.job, incident.run)
-        if job is None or row is None or self.updates.find_owner(incident) != job.name:
+        if job is None or row is None or self.updates.find_row_owner(row) != job.name:
             return
         node = (find_only_node(job) or row.node) if is_of_a_node(name) else None
         at = incident.failed_time or 0

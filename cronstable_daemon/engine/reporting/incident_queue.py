@@ -48,18 +48,19 @@ class IncidentQueue:
 
     def find_owner(self, incident: Incident) -> str | None:
         """Return the present name of the incident's job. None stands for a crontab's line that another has replaced."""
-        if decode_run(incident.job, incident.run) is None:
-            return incident.job
-        row = self._find_owned_row(incident)
-        return None if row is None else row.key.job
+        row = decode_run(incident.job, incident.run)
+        return incident.job if row is None else self.find_row_owner(row)
 
-    def _find_owned_row(self, incident: Incident) -> RunRecord | None:
-        """Return the incident's row under the present name of its job."""
-        if (row := decode_run(incident.job, incident.run)) is None:
-            return None
-        groups = self._loaded.names.group(incident.job, [row])
+    def find_row_owner(self, row: RunRecord) -> str | None:
+        """Like ``find_owner``, for an incident's row that is already decoded."""
+        owned = self._rename_row(row)
+        return None if owned is None else owned.key.job
+
+    def _rename_row(self, row: RunRecord) -> RunRecord | None:
+        """Return an incident's row under the present name of its job."""
+        groups = self._loaded.names.group(row.key.job, [row])
         # A former name that no job has also keeps the row.
-        owner = next((name for name in groups if name != incident.job), incident.job)
+        owner = next((name for name in groups if name != row.key.job), row.key.job)
         return groups[owner][0] if owner in groups else None
 
     def submit(self, name: str, change: Change, then: AfterChange | None = None) -> None:
@@ -102,7 +103,8 @@ class IncidentQueue:
 
     def _move(self, name: str, incident: Incident) -> None:
         """Store an incident that was taken from ``name`` under its job's present name. Drop it if that job is gone."""
-        row = self._find_owned_row(incident)
+        stored = decode_run(incident.job, incident.run)
+        row = None if stored is None else self._rename_row(stored)
         if row is None or (job := self._gate.configured.get(row.key.job)) is None:
             return
         for_hooks = is_for_hooks(name)

@@ -180,6 +180,7 @@ class ClusterViewFeature(Feature):
         self.shared_runs = SharedRuns(
             loaded=core.loaded_config,
             host=core.daemon_host,
+            own=self.own_work,
             state=core.state_client,
             scopes=core.job_scopes,
             longest=core.longest_successes,

@@ -13,19 +13,20 @@ from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
 from cronstable.model.job import Job
 from cronstable.plugin.contract.cluster_runs import OutputPage
-from cronstable.plugin.contract.host import Host
 from cronstable.system.shared_call import MAX_WAIT
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.longest_successes import LongestSuccesses
 from cronstable_daemon.features.cluster_view.output.messages import AskOutput
 from cronstable_daemon.features.cluster_view.output.run_output import RunOutput
+from cronstable_daemon.features.cluster_view.own_work import OwnWork
 from cronstable_daemon.features.cluster_view.requests.handlers import RequestHandlers
 from cronstable_daemon.features.cluster_view.runs.channels import ChannelSelector
 from cronstable_daemon.features.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_daemon.features.cluster_view.runs.replica import Replica
 from cronstable_daemon.features.cluster_view.runs.store_feed import StoreFeed
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_daemon.lifecycle.host import DaemonHost
 
 NOT_CONNECTED: Final = (
     "only this node's runs are shown, because nothing connects the nodes; "
@@ -39,7 +40,8 @@ class SharedRuns:
     """Implements ``cronstable.api.ClusterRuns``, which documents the methods."""
 
     _loaded: LoadedConfig
-    _host: Host
+    _host: DaemonHost
+    _own: OwnWork
     _state: StateClient
     _scopes: JobScopes
     _longest: LongestSuccesses
@@ -112,14 +114,16 @@ class SharedRuns:
 
     def _list_unknown_nodes(self) -> list[str]:
         """Return the leader and peers that have sent no update."""
-        snapshot = self._host.snapshot()
-        names = [] if snapshot.fleet is None else [node.get("node_name") for node in snapshot.fleet.nodes]
-        names.append(None if snapshot.cluster is None else snapshot.cluster.leader)
-        return sorted({name for name in names if isinstance(name, str)} - {snapshot.node_name, *self._replica.members})
+        # Each alert asks for this, and a whole snapshot would cost more than the rest of its message.
+        fleet = next(iter(self._host.fleet.values()), None)
+        view = self._own.get_view()
+        names = [] if fleet is None else [node.get("node_name") for node in fleet.nodes]
+        names.append(None if view is None else view.leader)
+        return sorted({name for name in names if isinstance(name, str)} - {self._loaded.node, *self._replica.members})
 
     def _list_former_leaders(self) -> list[str]:
         """Return the nodes whose last update is from a term that has ended. A live node would have sent a new one."""
-        view = self._host.snapshot().cluster
+        view = self._own.get_view()
         if view is None or view.lease is None or view.lease.fence is None or not view.quorate:
             return []
         former = []

@@ -55,10 +55,13 @@ RECORDS_KEPT: Final[Mapping[WriteKind, int]] = {
 """The number of records kept per stream, by kind. For runs and archived output, ``maxRunsPerJob`` applies."""
 
 
+_ENCODER: Final = json.JSONEncoder(separators=(",", ":"), ensure_ascii=True, allow_nan=False)
+
+
 def encode(data: Mapping[str, Json]) -> bytes:
     """Wrap ``data`` in a versioned envelope and serialise it."""
     document = {"schemaVersion": SCHEMA_VERSION, "data": data}
-    return json.dumps(document, separators=(",", ":"), ensure_ascii=True, allow_nan=False).encode("ascii")
+    return _ENCODER.encode(document).encode("ascii")
 
 
 def _parse_finite(text: str) -> float:
