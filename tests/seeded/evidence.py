@@ -113,6 +113,7 @@ class Row:
         self.until = getattr(record, "skipped_until", None) or self.at
         self.count = getattr(record, "skipped_count", None) or 1
         self.reason = record.skip_reason if record.outcome is Outcome.SKIPPED else None
+        self.is_overtaken = getattr(record, "skip_cause", None) == "overtaken"
 
     def __str__(self):
         times = show_time(self.at) + (f"..{show_time(self.until)} x{self.count}" if self.until != self.at else "")
@@ -480,7 +481,7 @@ class Track:
         return has_window and run.catch_up and run.start - run.at <= SINGLE_WINDOW
 
     def waits_in_window(self, at):
-        """Return True if the plan ends before the occurrence's turn, during an older late run of the same restart."""
+        """Return True if the plan ends before the occurrence's turn, during an older late run that a chain needs."""
         active = (run for run in self.started.values() if run.end == math.inf and not run.life.killed)
         return any(self.is_started_by_window(run) and run.at < at <= run.life.start for run in active)
 

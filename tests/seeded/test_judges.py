@@ -55,8 +55,11 @@ def find(judge, **changes):
 
 
 def test_each_miss_needs_a_message():
-    messages = [each for each in run_correctly(RESTART).messages if each.job != "once"]
-    assert find("orderly", messages=messages) == {"loss-unreported"}
+    rows = run_correctly(RESTART).shown
+    unexcused = [
+        replace(row, record=replace(row.record, skip_cause=None)) if row.job == "once" else row for row in rows
+    ]
+    assert find("orderly", shown=unexcused) == {"loss-unreported"}
 
 
 @pytest.mark.parametrize(
@@ -64,7 +67,7 @@ def test_each_miss_needs_a_message():
     [
         ("orderly", "waiting-work-lost", "waiter", 11, []),
         ("orderly", "run-all-has-a-hole", "each", 30, []),
-        ("orderly", "restart-not-caught-up", "plain", 20, []),
+        ("orderly", "restart-not-caught-up", "plain", 40, []),
         ("orderly", "restart-not-caught-up", "long", 43, []),
         ("orderly", "not-rerun", "first", 10, [{"code": None}]),
         ("orderly", "failure-unreported", "plain", 10, [{"code": 1}]),

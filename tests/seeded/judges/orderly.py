@@ -30,6 +30,8 @@ def judge_work(evidence):
             yield "waiting-work-lost", story.describe(name, at)
         elif had_to_start and job.on_missed == "run-all":
             yield "run-all-has-a-hole", story.describe(name, at)
+        elif end is None and _is_overtaken(story, job, at):
+            continue
         elif had_to_start and _is_in_window(story, job, at):
             yield "restart-not-caught-up", story.describe(name, at)
         elif end == "interrupted" and job.rerun:
@@ -38,11 +40,21 @@ def judge_work(evidence):
             yield f"{end or 'loss'}-unreported", story.describe(name, at)
 
 
+def _is_overtaken(story, job, at):
+    """Return True if a restart has left a time to a newer one. If those have only failed, an alert must follow."""
+    made = [row.made for row in story.list_rows(job.name, at) if row.is_overtaken]
+    if not made or not any(at < later <= made[0] for later in job.times):
+        return False
+    ends = {story.get_end(job.name, later) for later in job.times if later > at}
+    is_told = any(each.is_alert and each.job == job.name and each.at >= made[0] for each in story.messages)
+    return is_told or "success" in ends or "failure" not in ends
+
+
 def _is_in_window(story, job, at):
     """Return True if a single daemon must start an occurrence after its restart. ``onMissed`` has its own rules."""
     if story.plan.election or job.on_missed != "skip":
         return False
-    # Of a job whose runs may not overlap, only the newest time starts.
+    # Of a job whose runs may not overlap, only the newest time starts, even if its chain needs an older one.
     is_newest = not any(at < later <= story.ended for later in job.times)
     return is_newest or job.overlap not in ("Forbid", "Replace")
 

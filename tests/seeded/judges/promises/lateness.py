@@ -83,7 +83,7 @@ def _judge_late_starts(evidence, track):
 
 
 def judge_single_window(evidence):
-    """Promise 2 for a single daemon: it catches up an orderly restart, and each job's newest time after a freeze."""
+    """Promise 2 for a single daemon: it catches up each job's newest time after an orderly restart or a freeze."""
     if evidence.plan.election:
         return
     for track in (each for each in evidence.tracks if each.job.on_missed == "skip"):
@@ -101,11 +101,15 @@ def _is_undisturbed(track, start, end, apart_from=()):
 
 def _judge_restarts(evidence, track):
     for before, after in pairwise(evidence.lives):
-        # A daemon that stops again records the rest of its backlog as missed.
         rows = (row for row in track.skips if row.life is after and row.made < after.stopping)
         for row in (row for row in rows if row.reason in MISSED and before.stopping < row.until <= after.start):
             if not before.killed and _is_undisturbed(track, before.stopping, row.made):
-                yield "restart-not-caught-up", f"{row}"
+                if not row.is_overtaken:
+                    yield "restart-not-caught-up", f"{row}"
+        late = [run for run in track.started.values() if run.life is after and before.stopping < run.at <= after.start]
+        is_needed = track.job.flow  # A chain may need the older times.
+        if len(late) > 1 and not is_needed and _is_undisturbed(track, before.stopping, late[-1].start):
+            yield "started-too-late", f"{late[0]} was not the newest time of a restart"
 
 
 def _judge_freezes(evidence, track):
@@ -124,7 +128,10 @@ def _judge_freezes(evidence, track):
 
 
 def _find_decision_without(evidence, run):
-    """Return an earlier claimed run of a leader that did not have this occurrence, and had passed its time."""
+    """Return an earlier claimed run of a leader that did not have this occurrence, and had passed its time.
+
+    That does not count for a job that was only added.
+    """
     if not run.claimed or run.start < run.at + 0.01:
         return None
     if evidence.find_episodes({*AMNESIA, "clock"}, run.at - WINDOW, run.start):
@@ -132,9 +139,20 @@ def _find_decision_without(evidence, run):
     for other in evidence.runs:
         if other.claimed and other.at and other.life.start < run.at <= other.at <= other.start < run.start:
             configs = other.life.get_configs(run.at - 1, other.start)
-            if not any(is_due(jobs, run.job.name, run.at) for jobs in configs):
+            if any(is_due(jobs, run.job.name, run.at) for jobs in configs):
+                continue
+            if not _was_only_added(evidence, run, configs[-1]):
                 return other
     return None
+
+
+def _was_only_added(evidence, run, before):
+    """Return True if the job has ``onMissed``, its node had it in time, and no claimed job is removed or moved."""
+    in_time = any(is_due(jobs, run.job.name, run.at) for jobs in run.life.get_configs(run.at, run.at))
+    now = run.life.get_configs(run.start, run.start)[-1]
+    claimed = (job for job in before.values() if job.enabled and evidence.is_claimed(job))
+    keeps_all = all(job.name in now and now[job.name].timing == job.timing for job in claimed)
+    return run.job.on_missed != "skip" and in_time and keeps_all
 
 
 def judge_missed_runs(evidence, reasons=MISSED):
@@ -151,6 +169,10 @@ def judge_missed_runs(evidence, reasons=MISSED):
             warnings = row.life.list_lines(logging.WARNING, row.made - 2, awake + 2)
             if not any(job.name in text or "jobs were missed" in text for text in warnings):
                 yield "missed-unwarned", f"{row}"
+            if row.is_overtaken:
+                if job.alert and job.alert_on_missed and _is_left_open(evidence, track, row):
+                    yield "missed-unalerted", f"{row}"
+                continue
             if any(at > row.made for at, *_ in row.life.samples[-1:]) and track.is_deployed(row.made, row.made + 1):
                 counts[row.life] += row.count
             if job.alert and job.alert_on_missed and not _is_alerted(evidence, row):
@@ -163,6 +185,13 @@ def judge_missed_runs(evidence, reasons=MISSED):
         name = message.record.key.job
         if message.record.outcome is Outcome.SKIPPED and not (name in asking and message.is_alert):
             yield "unasked-message", f"{message.event} for a skip of {name} at {show_time(message.at)}"
+
+
+def _is_left_open(evidence, track, row):
+    """Return True if newer times have only failed since an overtaken row, and nobody was told."""
+    newer = [run for run in evidence.runs if run.job.name == row.job and (run.at or 0) > row.until]
+    has_failed = bool(newer) and all(run.code not in (0, None) and run.end < evidence.last for run in newer)
+    return has_failed and track.is_deployed(row.made, evidence.last) and not _is_alerted(evidence, row)
 
 
 def _is_alerted(evidence, row):

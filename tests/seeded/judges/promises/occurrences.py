@@ -102,7 +102,7 @@ def _is_reason_true(evidence, track, row):
         case "concurrency-forbid":
             return track.job.forbid
         case "coalesced":
-            return track.job.forbid or track.job.on_missed == "run-once"
+            return track.job.forbid or track.job.on_missed == "run-once" or row.is_overtaken
         case "last-not-succeeded":
             return track.job.gated
         case "fate-unknown":
