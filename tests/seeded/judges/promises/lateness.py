@@ -103,9 +103,8 @@ def _judge_restarts(evidence, track):
     for before, after in pairwise(evidence.lives):
         rows = (row for row in track.skips if row.life is after and row.made < after.stopping)
         for row in (row for row in rows if row.reason in MISSED and before.stopping < row.until <= after.start):
-            if not before.killed and _is_undisturbed(track, before.stopping, row.made):
-                if not row.is_overtaken:
-                    yield "restart-not-caught-up", f"{row}"
+            if not (before.killed or row.is_overtaken) and _is_undisturbed(track, before.stopping, row.made):
+                yield "restart-not-caught-up", f"{row}"
         late = [run for run in track.started.values() if run.life is after and before.stopping < run.at <= after.start]
         is_needed = track.job.flow  # A chain may need the older times.
         if len(late) > 1 and not is_needed and _is_undisturbed(track, before.stopping, late[-1].start):
