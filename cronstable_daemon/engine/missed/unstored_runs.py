@@ -121,12 +121,14 @@ class UnstoredRuns(RunObserver):
         )
         row = replace(record, outcome=Outcome.SKIPPED, fail_reason=None, skip_reason=UNSTORED, skip_detail=detail)
         policy = get_alert_policy(job.options)
+        is_muted = self._reports.is_muted(job.name)
         if policy is not None and policy.reporters:
-            return Report("onFailure", job, row, alert=Alert("failing", 0, record.finished_at)), policy.reporters
+            report = Report("onFailure", job, row, alert=Alert("failing", 0, record.finished_at))
+            return report, {} if is_muted else policy.reporters
         for event in FAILURE_EVENTS:
             report = Report(event, job, row)
             if reporters := self._reports.list_reporters(report):
-                muted = self._reports.list_mutable(job, event) if self._reports.is_muted(job.name) else ()
+                muted = self._reports.list_mutable(job, event) if is_muted else ()
                 sections = get_sections(job, event)
                 return report, {name: sections[name] for name in reporters if name not in muted}
         return report, {}
