@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 import anyio
+import anyio.lowlevel
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
@@ -130,6 +131,8 @@ class AlertComposer:
         if ancestors := self._loaded.config.rules.list_required([job.name]):
             await self._wait_for_rows(ancestors, series.first, row.finished_at)
             await undone.read(ancestors, series.first)
+        # A snapshot copies all open alerts after each change. So the alerts of one batch first make their changes.
+        await anyio.lowlevel.checkpoint()
         return next((each.repair for each in self._advise([series])), None)
 
     async def _wait_for_rows(self, names: Sequence[str], at: int, since: float) -> None:

@@ -4,7 +4,7 @@ This file says how each result changes a job's incident. ``incident_keeper.py`` 
 """
 
 from collections.abc import Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Final
 
 import anyio
@@ -31,6 +31,7 @@ from cronstable.model.output import discard_output, shorten_output
 from cronstable.model.policies import AlertPolicy
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Outcome, RowKind, RunRecord, had_nothing_to_do, merge_rows
+from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.delivery_queue import DeliveryQueue
@@ -124,6 +125,11 @@ class AlertSender(RunObserver):
             add_late_success=self._add_uncounted_success,
             close_if_settled=self._close_if_settled,
         )
+
+    @cached_property
+    def _cluster_runs(self) -> ClusterRuns | None:
+        """Each snapshot has the same object. During an outage, a new snapshot copies the tables of all jobs."""
+        return self._host.snapshot().cluster_runs
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""
@@ -286,7 +292,7 @@ class AlertSender(RunObserver):
 
     def _list_known_rows(self, job: Job) -> Sequence[RunRecord]:
         """Return the rows in memory that count for this node's incident, oldest first."""
-        runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
+        runs = select_runs(self._cluster_runs, job, self._loaded.node)
         found = (*self._gate.list_rows(job), *runs.deciding)
         return merge_rows(len(found), (row for row in found if self._is_own(job, row)))
 
@@ -325,7 +331,7 @@ class AlertSender(RunObserver):
 
     def _stays_stuck(self, job: Job, incident: Incident, success: RunRecord) -> bool:
         """Return True if another run is stuck. So a pile of runs has one recovery, even if some of them succeed."""
-        runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
+        runs = select_runs(self._cluster_runs, job, self._loaded.node)
         rows = (decode_run(job.name, incident.run), runs.find_stuck(job, self._now()))
         others = (row for row in rows if row is not None and row.key.run_id != success.key.run_id)
         return any(is_still_stuck(runs, row) for row in others)
@@ -466,7 +472,7 @@ class AlertSender(RunObserver):
 
     def _open_from_rows(self, job: Job, problem: RunRecord, policy: AlertPolicy) -> Incident:
         """Return the incident that the job would have if each of its rows had been counted."""
-        runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
+        runs = select_runs(self._cluster_runs, job, self._loaded.node)
         rows = merge_rows(len(runs.deciding) + len(runs.history), runs.deciding, runs.history)
         needs_time = self._needs_time(job)
         failed = list_failed(rows, with_missed=policy.on_missed, needs_time=needs_time)
@@ -512,7 +518,7 @@ class AlertSender(RunObserver):
 
     def _find_success_before(self, job: Job, own_rows: Sequence[RunRecord], before: float) -> float | None:
         """Return the last success on any node. ``own_rows`` can reach further back than the shared rows."""
-        runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
+        runs = select_runs(self._cluster_runs, job, self._loaded.node)
         found = (runs.last_success, _find_last_success(runs.history, before), _find_last_success(own_rows, before))
         return max((at for at in found if at is not None and at <= before), default=None)
 
