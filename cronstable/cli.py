@@ -23,8 +23,12 @@ def main() -> int:
     gc.set_threshold(100_000)
     skip_optional_imports()
     prefer_system_zones()
+    return run(arguments, _prepare_tls)
+
+
+def _prepare_tls() -> None:
+    """Defer the import of ssl, which a check of the configuration does not need."""
     share_trust_with_libraries()
-    return run(arguments)
 
 
 def prefer_system_zones() -> None:

@@ -6,7 +6,7 @@ import gc
 import io
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import redirect_stdout
 from typing import Final, NoReturn
 lazy import logging
@@ -103,8 +103,8 @@ def _build_parser() -> _Parser:
     return parser
 
 
-def run(arguments: Sequence[str]) -> int:
-    """Run one command line and return its exit code."""
+def run(arguments: Sequence[str], prepare_tls: Callable[[], None] = lambda: None) -> int:
+    """Run one command line and return its exit code. ``prepare_tls`` precedes a subcommand and the daemon."""
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding.lower() != "utf-8":
         # A job's name may have characters that the locale lacks.
         sys.stdout.reconfigure(errors="backslashreplace")
@@ -114,12 +114,13 @@ def run(arguments: Sequence[str]) -> int:
         if words := _find_subcommand(arguments):
             if "--debug" in arguments[: _count_leading_options(arguments)]:
                 _show_tracebacks(has_log=False)
+            prepare_tls()
             return invoke(words[0], words[1:])
         parser = _build_parser()
         options = parser.parse_args(arguments)
         if options.offline and (options.job_set_id or not options.validate_config):
             parser.error("--offline works only with --validate-config, and not with --job-set-id")
-        return _run_options(options)
+        return _run_options(options, prepare_tls)
     except KeyboardInterrupt:
         return 130
     except BrokenPipeError:
@@ -155,7 +156,7 @@ def _find_subcommand(arguments: Sequence[str]) -> list[str]:
     return [words[0], *shared, *words[1:]]
 
 
-def _run_options(options: argparse.Namespace) -> int:
+def _run_options(options: argparse.Namespace, prepare_tls: Callable[[], None]) -> int:
     if options.version:
         print(__version__)
         return OK
@@ -198,6 +199,7 @@ def _run_options(options: argparse.Namespace) -> int:
         return USAGE
     keep_going = options.keep_going or _SWITCH[switch]
     with handle_early_signals():
+        prepare_tls()
         from cronstable_daemon.cli.serve import DaemonOptions, serve
 
         return serve(DaemonOptions(path, options.log_level.upper(), options.format, log_format, grace, keep_going))
