@@ -162,7 +162,9 @@ class LateStartQueue(RunObserver):
         deadline = job.options.starting_deadline
         if self._pauses.find(job.name) is not None or self._pauses.covers(job, at):
             return Decision(Verdict.SKIP, Reason.PAUSED)
-        if has_occurrence(job.schedule, TimeRange(at, int(now))):
+        # After an edit, a time from before the load may never have been due. If it was, it waits here.
+        since = max(at, self._due.get_loaded_at(job.name))
+        if self._waiting[job.name][-1] > at or has_occurrence(job.schedule, TimeRange(since, int(now))):
             if not self._window.list_needed(job, TimeRange.of(at)):
                 return Decision(Verdict.SKIP, Reason.COALESCED, MappingProxyType({"cause": OVERTAKEN}))
             if is_exclusive(job):

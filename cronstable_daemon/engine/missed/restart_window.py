@@ -12,7 +12,7 @@ from cronstable.model.policies import OnMissed
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.claims.values import is_exclusive
 from cronstable_daemon.engine.missed.checkpoints import has_checkpoint
-from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable_daemon.engine.missed.rules.missed import MAX_WINDOW_RUNS, Picks, list_awaited, list_newest
 from cronstable_daemon.engine.occurrences.ranges import TimeRange
 
@@ -59,7 +59,7 @@ class RestartWindow:
             return False
         return _is_pinned(job) or not self._snapshots.has_election
 
-    async def find_after_restart(self, job: Job) -> Picks | None:
+    async def find_after_restart(self, job: Job, presence: Presence) -> Picks | None:
         """Return the window for a job's downtime, or None if nothing may start late."""
         if not self._applies(job):
             return None
@@ -73,7 +73,7 @@ class RestartWindow:
             return None
         if self.covers(job) and not await self._replace_stop():
             return None
-        return self._pick(job, after)
+        return self._pick(job, after, presence)
 
     def find_after_freeze(self, job: Job) -> Picks | None:
         """Return the window for a job's late gaps."""
@@ -84,14 +84,15 @@ class RestartWindow:
         if self._loaded.config.state is None:
             # A clock that was behind at the start jumps over the last daemon's times, and no store shows its runs.
             length = min(length, now.boot - self._began.boot)
-        return self._pick(job, int(now.wall - length))
+        return self._pick(job, int(now.wall - length), Presence())
 
-    def _pick(self, job: Job, after: EpochSeconds) -> Picks | None:
+    def _pick(self, job: Job, after: EpochSeconds, presence: Presence) -> Picks | None:
         """Pick the job's newest time that has fallen due, and the older ones that its chain needs."""
-        now = int(self._clock.now().wall)
-        newest = job.schedule.prev_before(now + 1)
-        if newest is None or newest <= after:
+        # If the restart has edited the schedule, its newest time may not have been due.
+        due = presence.keep_due(job, [TimeRange(after, int(self._clock.now().wall))])
+        if not (found := list_newest(job.schedule, due, 1)):
             return None
+        newest = found[0]
         older = TimeRange(after, newest - 1)
         needed = self.list_needed(job, older)
         if needed and (is_exclusive(job) or has_checkpoint(job)):

@@ -342,6 +342,16 @@ async def test_a_waiting_time_gives_way_to_the_next_one_or_to_its_deadline():
         assert site.messages == []
 
 
+@virtual
+async def test_a_time_of_the_second_downtime_replaces_a_waiting_one():
+    site = Site(*CROWD, job("3,4 8 * * *", **ALERT))
+    site.lasts = 15
+    async with after_gap(site, "restart") as node:
+        await node.stop()
+        await site.start_at(250, wait=60)
+        assert (site.list_times(), site.messages) == ([240], [])
+
+
 @pytest.mark.parametrize(("schedule", "at"), [("3 8 * * *", 180), ("2-4 8 * * *", 240)], ids=["waits", "is replaced"])
 @virtual
 async def test_a_child_follows_a_parent_that_waits_for_a_place_through_a_restart(schedule, at):

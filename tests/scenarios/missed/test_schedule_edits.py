@@ -106,7 +106,7 @@ async def test_without_on_missed_the_window_runs_them_and_the_rest_is_missed(set
         await fleet.wait_until(10)
         node = await restart(fleet, node, 310, job(ALL))
         await fleet.wait_until(350)
-        assert (list_minutes(fleet), count_missed(node)) == (([0, 2, 4], 0) if setup == "single" else ([0, 4], 1))
+        assert (list_minutes(fleet), count_missed(node)) == ([0, 4], 1)
 
 
 @pytest.mark.rotate("setup")

@@ -51,7 +51,8 @@ class ProgressReader:
         if progress.downtime is not None or (checkpoint.backlog and not progress.is_adopted):
             progress = replace(progress, forgot_until=await self._forgotten.read_end())
         if progress.downtime is not None:
-            progress = replace(progress, window=await self._restart_window.find_after_restart(job))
+            window = await self._restart_window.find_after_restart(job, progress.presence)
+            progress = replace(progress, window=window)
         if progress.downtime is not None or self._gaps.get_late(name):
             progress = replace(progress, cron_until=await self._advisers.cron.find_end(job))
         past = await self._read_past(job, runs, progress)
