@@ -202,7 +202,7 @@ async def test_a_run_that_may_last_for_days(keys, first, given):
         assert (await list_health(site), site.messages) == ({"running"}, [])
 
 
-@pytest.mark.parametrize(("keys", "subject"), [({"onLate": {}}, STUCK), ({"onLate": REPORT}, LATE)])
+@pytest.mark.parametrize(("keys", "subject"), [({"onLate": {}}, STUCK), ({"onLate": REPORT}, LATE), ({}, LATE)])
 @pytest.mark.parametrize("setup", [Guide, OneContainer])
 @virtual
 async def test_a_written_limit_replaces_the_age_and_has_one_message_through_a_handover(setup, keys, subject):
