@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import math
 import os
 import subprocess
 import sys
@@ -31,11 +32,12 @@ class Node:
     program: str
     environ: Mapping[str, str]
 
-    def type_in(self, *words: str) -> None:
-        """Run a command. The code 1 is no failure, because it can say that something is to repair."""
+    def type_in(self, *words: str) -> str:
+        """Return a command's output. The code 1 is no failure, because it can say that something is to repair."""
         done = subprocess.run([self.program, *words], env=self.environ, capture_output=True, check=False)
         if done.returncode > 1 or not done.stdout:
             sys.exit(f"{words} has failed: {done.stderr.decode()}")
+        return done.stdout.decode()
 
     def request(self, path: str, body: object = None) -> None:
         """Send a GET request, or a POST request with ``body``."""
@@ -56,7 +58,7 @@ class Node:
         wait_for(is_idle, "idle node", TIMEOUT)
         return self.daemon.read_cpu_seconds()
 
-    def measure(self, title: str, action: Callable[[], None]) -> None:
+    def measure(self, title: str, action: Callable[[], object]) -> None:
         """Print the CPU time of an action, with the work that follows it."""
         before = self.daemon.read_cpu_seconds()
         action()
@@ -149,8 +151,19 @@ class Receiver(BaseHTTPRequestHandler):
         """Log nothing."""
 
 
-def measure_outage(program: str, count: int) -> None:
-    """Let the node be down while all jobs are due."""
+@dataclass(frozen=True)
+class Recovery:
+    """A node that has reported an outage. The CPU seconds are those of an ordinary start, and of this one."""
+
+    node: Node
+    ordinary_cpu: float
+    cpu: float
+
+
+@contextmanager
+def recover(program: str, count: int) -> Iterator[Recovery]:
+    """Let the node be down while all jobs are due. Yield once it has started again, has alerted, and is idle."""
+    Receiver.messages = 0
     with create_site(program, count) as site, HTTPServer(("127.0.0.1", 0), Receiver) as receiver:
         threading.Thread(target=receiver.serve_forever, daemon=True).start()
         webhook = {"url": {"value": f"http://127.0.0.1:{receiver.server_port}"}}
@@ -158,20 +171,29 @@ def measure_outage(program: str, count: int) -> None:
         due = time.time() + 20 + count / 250
         run = partial(site.run, due, alert=alert, startingDeadlineSeconds=5)
         with run() as node:
-            print_row("an ordinary start", node.wait_until_idle())
+            ordinary_cpu = node.wait_until_idle()
         if time.time() > due:
             sys.exit("the jobs were due before the outage, because the machine is too busy")
         sleep_until(due + 6)
         with run() as node:
             wait_for(lambda: Receiver.messages, "alert", TIMEOUT)
             node.wait_until_idle()
-            time.sleep(6)  # for the last group
-            seconds = node.wait_until_idle()
-            print_row(f"a start after the outage, with {Receiver.messages} messages", seconds)
-            for words in ("status", "runs", "audit --to-repair"):
-                node.measure_command(*words.split())
-            for path in ("/jobs", "/runs", "/audit/to-repair"):
-                node.measure(f"`GET {path}`", partial(node.request, path))
+            # A node checks its alerts 15 s after it leads, and at each full minute. That must not count for a command.
+            sleep_until(math.ceil((time.time() + 16) / 60) * 60 + 2)
+            yield Recovery(node, ordinary_cpu, node.wait_until_idle())
+        receiver.shutdown()
+
+
+def measure_outage(program: str, count: int) -> None:
+    """Measure the recovery from an outage, and the questions after it."""
+    with recover(program, count) as recovery:
+        node = recovery.node
+        print_row("an ordinary start", recovery.ordinary_cpu)
+        print_row(f"a start after the outage, with {Receiver.messages} messages", recovery.cpu)
+        for words in ("status", "runs", "audit --to-repair"):
+            node.measure_command(*words.split())
+        for path in ("/jobs", "/runs", "/audit/to-repair"):
+            node.measure(f"`GET {path}`", partial(node.request, path))
 
 
 def main() -> None:
