@@ -2,6 +2,7 @@
 
 import hashlib
 import hmac
+import os
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
@@ -9,7 +10,7 @@ from aiohttp import web
 
 from cronstable.api import Host
 from cronstable_daemon.builtin.answers.common import RefusalJson
-from cronstable_daemon.builtin.web.server.locality import HostChecker, is_local
+from cronstable_daemon.builtin.web.server.locality import HostChecker, is_local, is_other_user_than_root
 from cronstable_daemon.builtin.web.server.responses import ApiError, fail
 from cronstable_daemon.builtin.web.server.throttled_warning import ThrottledWarning
 from cronstable_daemon.builtin.web.server.users import UserDirectory, find_uid
@@ -25,6 +26,11 @@ SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 _NOT_LOCAL = Refusal(
     "only a caller on the node's loopback address or Unix socket may do this without a token, and the node has none; "
     "add one to web.authTokens, or give everyone the scope `view` or `control` with web.anonymousScopes",
+    Code.NO_TOKENS,
+)
+_NOT_ROOT = Refusal(
+    "only root may do this without a token, because the daemon runs as root; "
+    "use sudo, or add a token to web.authTokens",
     Code.NO_TOKENS,
 )
 
@@ -140,8 +146,8 @@ class AccessControl:
     def _narrow(self, caller: Caller, request: web.Request) -> Caller:
         """Return a caller without a token, with only the scopes that its address and its ``Host`` header allow."""
         is_open = CONTROL in self._anonymous
-        if not (self._tokens or is_open or is_local(request)):
-            caller = Caller(ANONYMOUS, self._anonymous or frozenset({STATE}), refusal=_NOT_LOCAL)
+        if not (self._tokens or is_open) and (refusal := _check_origin(request)) is not None:
+            caller = Caller(ANONYMOUS, self._anonymous or frozenset({STATE}), refusal=refusal)
         if caller.may_view and (name := self.hosts.find_foreign_name(request)) is not None:
             caller = Caller(ANONYMOUS, frozenset({STATE}), refusal=_refuse_host(name[:MAX_NAME]))
         return caller
@@ -158,6 +164,15 @@ class AccessControl:
         if not is_allowed:
             missing = VIEW if scope in (STATE, VIEW) else CONTROL
             fail(403, f"token {caller.label!r} lacks the scope {missing!r} that this needs")
+
+
+def _check_origin(request: web.Request) -> Refusal | None:
+    """Return why the caller may not control a node that has no token, or None."""
+    if not is_local(request):
+        return _NOT_LOCAL
+    if os.geteuid() == 0 and is_other_user_than_root(request):
+        return _NOT_ROOT
+    return None
 
 
 def _refuse_host(name: str) -> Refusal:

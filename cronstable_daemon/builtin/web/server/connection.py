@@ -10,6 +10,7 @@ from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from cronstable_daemon.builtin.web.server.auth import Caller
+from cronstable_daemon.builtin.web.server.locality import HasPeer
 from cronstable_daemon.builtin.web.server.users import OfUser, read_peer_uid
 
 HEAD_TIMEOUT: Final = 10.0
@@ -20,7 +21,7 @@ LINGER_TIMEOUT: Final = 1.0
 """Seconds spent reading the rest of a refused request's body, so that the client receives the response."""
 
 
-class Connection(web.RequestHandler):
+class Connection(web.RequestHandler, HasPeer):
     """One client connection. The middleware calls ``begin_request`` and ``end_request`` around each request."""
 
     def __init__(

@@ -1,11 +1,12 @@
 """Tells where a request without a token comes from, and whether it is addressed to this node."""
 
+import asyncio
 import ipaddress
 import re
 import socket
 from collections.abc import Iterable
 from contextlib import suppress
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -13,6 +14,7 @@ import anyio
 from aiohttp import web
 
 from cronstable.api import Host, Seconds
+from cronstable_daemon.builtin.web.server.peer_user import may_be_root
 from cronstable_daemon.builtin.web.settings import Tcp, WebSettings
 
 LOOKUP_TIMEOUT: Final[Seconds] = 1.0
@@ -20,14 +22,38 @@ LOOKUP_INTERVAL: Final[Seconds] = 300.0
 _HOST_AND_PORT: Final = re.compile(r"(?:\[(?P<address>.*)\]|(?P<name>[^:]*))(?::\d*)?")
 
 
+class HasPeer:
+    """A connection that asks the kernel only once who has connected."""
+
+    transport: asyncio.Transport | None
+
+    @cached_property
+    def may_be_from_root(self) -> bool:
+        """See ``may_be_root``."""
+        return self.transport is not None and may_be_root(self.transport.get_extra_info("socket"))
+
+
 def is_local(request: web.Request) -> bool:
     """Return True for a caller on loopback, on a Unix socket or with a client certificate. No header counts."""
     if request.transport is None:
         return False
-    if _is_on_unix_socket(request) or request.transport.get_extra_info("peercert"):
+    if _has_own_protection(request):
         return True
     address = _parse_address(request.remote or "")
     return address is not None and address.is_loopback
+
+
+def is_other_user_than_root(request: web.Request) -> bool:
+    """Return True if a local caller is on loopback, and is known not to be root."""
+    connection = request.protocol
+    if _has_own_protection(request) or not isinstance(connection, HasPeer):
+        return False
+    return not connection.may_be_from_root
+
+
+def _has_own_protection(request: web.Request) -> bool:
+    """Return True if the mode of a Unix socket or a client certificate has let the caller in."""
+    return _is_on_unix_socket(request) or bool(request.get_extra_info("peercert"))
 
 
 def _is_on_unix_socket(request: web.Request) -> bool:
