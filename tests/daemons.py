@@ -420,7 +420,9 @@ class Node:
             make_store=self.make_store,
             spawner=self,
             reaper=_Reaper(frozenset, self.clock),
-            stdout=Mock(congested=False, write=self.console.extend),
+            stdout=Mock(
+                write=lambda data, run: self.console.extend(data), must_wait=lambda run: False, take_losses=set
+            ),
             is_log_json=False,
             instance_lock=self.lock,
             refusal_record=RefusalRecord([]),

@@ -13,6 +13,7 @@ from typing import Final, Protocol
 import anyio
 
 from cronstable.model.clock import Seconds
+from cronstable.model.runs import RunKey
 from cronstable.plugin.contract.system import Threads
 from cronstable.process.blocked_writers import count_wakeups, find_blocked_sessions, have_all_woken
 from cronstable.process.spawn import Stream
@@ -31,8 +32,8 @@ class StandardStream(Protocol):
     @property
     def name(self) -> Stream: ...
 
-    def write(self, data: bytes) -> None:
-        """Queue data without blocking. It is dropped if too much is queued."""
+    def write(self, data: bytes, run: RunKey) -> None:
+        """Queue a run's output without blocking. It is dropped if too much is queued."""
 
     def may_inherit(self) -> bool:
         """Return False if a command that starts now would hang or fail when it writes to the stream."""
@@ -53,7 +54,7 @@ class StreamWriter(Protocol):
     @property
     def error(self) -> OSError | None: ...
 
-    def write(self, data: bytes) -> None: ...
+    def write(self, data: bytes, run: RunKey) -> None: ...
 
 
 class PosixStream:
@@ -70,8 +71,8 @@ class PosixStream:
         self._was_inherited = False
         self._is_known_open = False  # in this iteration of the event loop
 
-    def write(self, data: bytes) -> None:
-        self._writer.write(data)
+    def write(self, data: bytes, run: RunKey) -> None:
+        self._writer.write(data, run)
 
     def may_inherit(self) -> bool:
         self._was_inherited = True

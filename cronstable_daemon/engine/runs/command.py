@@ -282,14 +282,14 @@ class CommandRunner(GroupRunner):
             return
         relayed = await self._masked[stream].feed(data) if stream in self._masked else data
         if relayed:
-            self._relayed[stream].write(relayed)
+            self._relayed[stream].write(relayed, self._request.key)
         # Both have the data before the first wait, because the end of the command cancels that wait.
         await write(stream, data)
         await self._tools.sink.ready(self._run_id)
 
     async def _write_to_daemon(self, stream: Stream, data: bytes) -> None:
         if data:
-            self._relayed[stream].write(data)
+            self._relayed[stream].write(data, self._request.key)
         await self._tools.sink.ready(self._run_id)
         await anyio.lowlevel.checkpoint()
 
@@ -313,7 +313,7 @@ class CommandRunner(GroupRunner):
         finally:
             for stream, masked in self._masked.items():
                 if rest := masked.finish():
-                    self._relayed[stream].write(rest)
+                    self._relayed[stream].write(rest, self._request.key)
             await self._clean_up(process)
         return _EXIT_CODE_LOST if code is None else RunEnd(code)
 
@@ -334,7 +334,7 @@ class CommandRunner(GroupRunner):
                     await self._write_to_daemon(stream, await relay.feed(data))
         finally:
             if rest := relay.finish():
-                self._relayed[stream].write(rest)
+                self._relayed[stream].write(rest, self._request.key)
 
     def _renice(self, process: Process) -> None:
         priority = self._job.options.priority

@@ -211,7 +211,7 @@ class RunMask:
 
 
 class MaskedRelay:
-    """Masks a stream that is passed on without being captured, and changes no other byte.
+    """Masks a stream that is passed on without being captured, and ends its last line.
 
     It buffers an incomplete line, because that may end within a secret.
     """
@@ -228,13 +228,13 @@ class MaskedRelay:
             return self._take(len(self._buffer) - len(data) + end + 1)
         if len(self._buffer) <= MAX_BUFFERED_BYTES:
             return b""
-        masked = self.finish()
+        masked = self._take(len(self._buffer))
         self._buffer += masked[-MAX_BUFFERED_BYTES // 2 :]
         return masked[: -MAX_BUFFERED_BYTES // 2]
 
     def finish(self) -> bytes:
-        """Return all that is buffered."""
-        return self._take(len(self._buffer)) if self._buffer else b""
+        """Return the last line, if it had no line ending. Without one, the next line of the log would join it."""
+        return self._take(len(self._buffer)) + b"\n" if self._buffer else b""
 
     def _take(self, size: int) -> bytes:
         text = self._buffer[:size].decode("utf-8", "surrogateescape")

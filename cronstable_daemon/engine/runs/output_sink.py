@@ -11,8 +11,6 @@ from cronstable_daemon.engine.journal.capture import LineBatch
 from cronstable_daemon.engine.journal.log_stores import LogStores
 from cronstable_daemon.engine.journal.recent_output import RecentOutput
 
-STDOUT_TIMEOUT: Seconds = 1.0
-"""How long a job is slowed down while the daemon's stdout is blocked. After that, its lines are dropped."""
 STDOUT_POLL_INTERVAL: Seconds = 0.02
 
 
@@ -32,11 +30,10 @@ class OutputSink:
         self._output = output
         self._stores = stores
         self._clock = clock
-        self._timed_out = False
 
     def write(self, batch: LineBatch) -> None:
         if batch.is_printed:
-            self._console.write(self._render(batch).encode("utf-8", "backslashreplace"))
+            self._console.write(self._render(batch).encode("utf-8", "backslashreplace"), batch.key)
         if not batch.is_private:
             self._stores.write(batch)
             self._output.extend(batch.key.run_id, batch)
@@ -47,16 +44,8 @@ class OutputSink:
         self._output.draw(run_id, stream, text, at)
 
     async def ready(self, run_id: str) -> None:
-        """Wait for at most ``STDOUT_TIMEOUT`` while stdout is congested, and briefly for the log store.
-
-        After one timeout, no job waits again until stdout recovers. A timeout per batch would slow a long output to a
-        crawl when stdout is never read.
-        """
-        deadline = self._clock.now().boot + STDOUT_TIMEOUT
-        while self._console.congested and not self._timed_out:
+        """Wait while the reader of stdout is far behind this run, and briefly for the log store."""
+        while self._console.must_wait(run_id):
             await self._clock.sleep(STDOUT_POLL_INTERVAL)
-            self._timed_out = self._clock.now().boot >= deadline
-        if not self._console.congested:
-            self._timed_out = False
         if self._stores.section is not None:
             await self._stores.ready(run_id)

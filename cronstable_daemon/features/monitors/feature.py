@@ -140,6 +140,7 @@ class MonitorsFeature(Feature):
         )
         self.stream_watch = StreamWatch(
             streams=deps.streams,
+            stdout=deps.stdout,
             are_inherited=not deps.is_log_json,
             loaded=core.loaded_config,
             active=core.active_runs,
@@ -176,3 +177,5 @@ class MonitorsFeature(Feature):
         fields.peer_faults = self._peer_faults.describe()
         fields.next_fires = self.pinned_jobs.add_next_times(fields.next_fires)
         fields.output_faults = {**fields.output_faults, **self.stream_watch.describe()}
+        if losses := self.stream_watch.describe_losses():
+            fields.warnings = {**fields.warnings, "output-warning": losses}

@@ -1,7 +1,7 @@
 """Watches the daemon's stdout and stderr, and reports the runs that hang on them."""
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import anyio
@@ -9,7 +9,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.model.clock import Clock, time_until_next_tick
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_runs import MIN_STUCK_SECONDS, STUCK_FACTOR
 from cronstable.model.decision import STUCK
 from cronstable.model.job import Job, reads_stdout
@@ -19,12 +19,14 @@ from cronstable.model.rows import make_skipped_row
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.process.spawn import Stream
 from cronstable.process.standard_stream import STALLED, StandardStream
+from cronstable.system.console import Console
 from cronstable_daemon.engine.advisers import StreamAdviser
 from cronstable_daemon.engine.journal.active import ActiveRun, ActiveRuns
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.reporting.rules.outages import CHECK_INTERVAL
 
 NAMED_JOBS: Final = 3
+LOSS_SHOWN_FOR: Final[Seconds] = 86_400.0
 
 
 class _Fault(Struct, frozen=True):
@@ -39,6 +41,7 @@ class StreamWatch(StreamAdviser):
     """Checks each stream every few seconds. A run that hangs on one counts as stuck."""
 
     _streams: Sequence[StandardStream]
+    _stdout: Console
     _are_inherited: bool
     _loaded: LoadedConfig
     _active: ActiveRuns
@@ -50,6 +53,7 @@ class StreamWatch(StreamAdviser):
     def __attrs_post_init__(self) -> None:
         self._faults: dict[Stream, _Fault] = {}
         self._hanging: dict[str, Stream] = {}  # by run id, until the stall is over
+        self._lost_at: dict[str, float] = {}  # by job: the boot time at which its lines were last dropped
 
     def is_hanging(self, run_id: str) -> bool:
         return run_id in self._hanging
@@ -57,6 +61,18 @@ class StreamWatch(StreamAdviser):
     def describe(self) -> dict[str, str]:
         """Return a message for each stream that has a fault, by the stream's name."""
         return {name: self._describe(name, fault) for name, fault in self._faults.items()}
+
+    def describe_losses(self) -> str | None:
+        """Name the jobs whose lines were dropped in the last 24 hours, if there are any."""
+        return _describe_loss(self._lost_at) if self._lost_at else None
+
+    def _note_losses(self) -> None:
+        now = self._clock.now().boot
+        self._lost_at = {job: at for job, at in self._lost_at.items() if now < at + LOSS_SHOWN_FOR}
+        losses = self._stdout.take_losses()
+        if new := losses - self._lost_at.keys():
+            self._log.warning("%s", _describe_loss(new))
+        self._lost_at |= dict.fromkeys(losses, now)
 
     def _describe(self, name: Stream, fault: _Fault) -> str:
         effect = ": its reader takes no output" if fault.text == STALLED else ", so output to it is lost"
@@ -72,6 +88,10 @@ class StreamWatch(StreamAdviser):
         async with anyio.create_task_group() as tasks:
             for stream in self._streams:
                 tasks.start_soon(self._watch, stream)
+            # The check of a stalled stream takes long, so this is not part of it.
+            while self._streams:
+                await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
+                self._note_losses()
 
     async def _watch(self, stream: StandardStream) -> None:
         while True:
@@ -123,6 +143,10 @@ class StreamWatch(StreamAdviser):
         )
         row = make_skipped_row(active.key, at=now, reason=STUCK, detail=detail, node=node, started_at=started)
         self._alerts.count_missed(job, row, 1)
+
+
+def _describe_loss(jobs: Iterable[str]) -> str:
+    return f"lines of {format_names(sorted(jobs), NAMED_JOBS)} were dropped, because nothing read the daemon's stdout"
 
 
 def _inherits(active: ActiveRun, name: Stream, since: float) -> bool:

@@ -196,7 +196,7 @@ async def test_a_failed_write_is_a_fault_until_a_retry_succeeds(tmp_path, monkey
     monkeypatch.setattr(console, "RETRY_INTERVAL", 0.01)
     with os.fdopen(os.open("/dev/full", os.O_WRONLY), "wb") as full, (tmp_path / "log").open("wb") as file:
         stream = PosixStream("stdout", writer := Console(full.fileno()), ThreadLanes())
-        stream.write(b"lost\n")
+        writer.write(b"lost\n")
         await until(lambda: writer.error, within=60)
         assert await check(stream) == ("cannot be written: No space left on device", False)
         os.dup2(file.fileno(), full.fileno(), inheritable=False)

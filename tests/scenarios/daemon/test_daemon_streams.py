@@ -1,6 +1,7 @@
 """A stalled or closed stdout of the daemon, in whole daemons on virtual time."""
 
 import math
+from unittest.mock import AsyncMock, Mock
 
 import anyio
 import pytest
@@ -11,7 +12,8 @@ from cronstable_daemon.builtin.web.documents.cluster_runs import summarize_clust
 from cronstable_daemon.builtin.web.documents.health import list_problems
 from cronstable_daemon.builtin.web.documents.troubles import list_troubles
 from cronstable_daemon.cli.remote.status_summary import format_summary
-from tests.daemons import DUE, REPORT, Fleet, Node, virtual
+from tests.daemons import DUE, REPORT, Fleet, Node, pass_hours, virtual
+from tests.terminal import type_in
 
 STUCK, RECOVERED = "Cron job 'export' is stuck", "Cron job 'export' has recovered"
 SETUPS = [{}, {"election": "claims", "state": "shared"}]
@@ -26,7 +28,7 @@ class Stdout:
         self.reader = self.fault = None
         self.blocked, self.written, self.can_search = [], b"", True
 
-    def write(self, data):
+    def write(self, data, run):
         self.written += data
 
     def may_inherit(self):
@@ -181,3 +183,24 @@ async def test_by_default_a_stall_blocks_no_run():
         await site.wait_until(90)
         assert ([row.outcome for row in node.get_rows("export")], site.subjects) == (["success"] * 2, [])
         assert "stdout is stalled" in show_status(node)
+
+
+@virtual
+async def test_status_names_a_job_whose_lines_were_dropped_for_a_day():
+    losses = [{"export"}]
+
+    class Losing(Node):
+        streams = (Mock(check=AsyncMock(return_value=None)),)
+
+        def make_dependencies(self):
+            made = super().make_dependencies()
+            made.stdout.take_losses = lambda: losses.pop() if losses else set()
+            return made
+
+    async with Fleet({"name": "export", "command": "true", "schedule": "@yearly"}).running() as fleet:
+        fleet.node_class = Losing
+        node = await fleet.start(wait=10)
+        assert "lines of export were dropped" in (await type_in(node, "status")).text
+        await pass_hours(node, 25)
+        assert "dropped" not in (await type_in(node, "status")).text
+        assert len(node.logged("lines of export were dropped")) == 1

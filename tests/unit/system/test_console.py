@@ -1,9 +1,39 @@
-"""Tests that the console keeps order and drops lines instead of blocking."""
+"""Tests that the console keeps order and drops lines only for a reader that has stopped."""
 
 import logging
 import os
+from concurrent.futures import ThreadPoolExecutor
 
-from cronstable.system.console import Console, ConsoleHandler
+import pytest
+
+from cronstable.model.runs import RunKey
+from cronstable.system.console import BYTES_PER_RUN, SLOW_READER_FACTOR, STOPPED_AFTER, Console, ConsoleHandler
+from tests.integration.daemon import DEADLINE, wait_until
+
+CHATTY, QUIET = RunKey("1", "export", None), RunKey("2", "ping", None)
+LINE = b"x" * 4095 + b"\n"
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """A list with the console's time, and with the times that it has read."""
+    times = [0.0]
+
+    def read():
+        times.append(times[0])
+        return times[0]
+
+    monkeypatch.setattr("cronstable.system.console.read_monotonic", read)
+    return times
+
+
+def read_rest(console, reading):
+    with ThreadPoolExecutor() as pool:
+        got = pool.submit(drained, reading)
+        console.flush(DEADLINE)
+        console.close()
+        os.close(console.fd)
+    return got.result()
 
 
 def drained(fd: int) -> bytes:
@@ -62,31 +92,49 @@ def test_stalled_output_does_not_stop_a_log_with_its_own_reader() -> None:
     os.close(stalled[1])
 
 
-def test_a_stalled_reader_loses_lines_and_gets_a_notice() -> None:
+def test_a_slow_reader_loses_nothing_and_only_the_chatty_run_waits(clock) -> None:
     reading, writing = os.pipe()
-    console = Console(writing, limit=1 << 20)
-    chunk = b"x" * 4095 + b"\n"
+    console = Console(writing, limit=BYTES_PER_RUN)
     for _ in range(1000):
-        console.write(chunk)
-    assert console.congested
-    got = b""
-    while b"writes dropped" not in got:
-        got += os.read(reading, 1 << 16)
-        console.write(b"tail\n")
+        console.write(LINE, CHATTY)
+    console.write(b"pong\n", QUIET)
+    assert (console.must_wait(CHATTY.run_id), console.must_wait(QUIET.run_id)) == (True, False)
+    assert read_rest(console, reading) == 1000 * LINE + b"pong\n"
+    assert (console.must_wait(CHATTY.run_id), console.take_losses()) == (False, set())
+
+
+def test_a_reader_that_has_stopped_loses_lines_and_gets_a_notice(clock) -> None:
+    reading, writing = os.pipe()
+    console = Console(writing, limit=BYTES_PER_RUN)
+    console.write(300 * LINE, CHATTY)
+    wait_until(lambda: len(clock) > 2, DEADLINE, "the write of the second piece, which fills the pipe")
+    clock[0] = STOPPED_AFTER + 1
+    console.write(LINE, CHATTY)
+    assert (console.must_wait(CHATTY.run_id), console.take_losses()) == (False, {"export"})
+    with os.fdopen(reading, "rb") as reader:
+        assert reader.read(300 * len(LINE)) == 300 * LINE
+        assert reader.readline().endswith(b"lines of export are missing\n")
     console.close()
     os.close(writing)
-    assert len(got) < 1000 * len(chunk)
-    os.close(reading)
+
+
+def test_short_runs_that_outpace_a_slow_reader_do_not_fill_the_memory(clock) -> None:
+    reading, writing = os.pipe()
+    console = Console(writing, limit=10 * len(LINE))
+    for number in range(1000):
+        console.write(LINE, RunKey(str(number), "ping", None))
+    assert console.take_losses() == {"ping"}
+    assert 10 * SLOW_READER_FACTOR <= read_rest(console, reading).count(LINE) < 500
 
 
 def test_a_reader_that_went_away_is_no_error() -> None:
     reading, writing = os.pipe()
     os.close(reading)
     console = Console(writing)
-    console.write(b"to nobody\n")
+    console.write(300 * LINE, CHATTY)
     console.close()
     os.close(writing)
-    assert not console.congested
+    assert not console.must_wait(CHATTY.run_id)
 
 
 def test_a_log_record_becomes_a_line() -> None:

@@ -48,7 +48,7 @@ async def test_a_relay_masks_a_secret_wherever_the_stream_is_cut_and_holds_littl
     data = "".join(f"{'ä' * number}gehéim{end}" for number in range(20)).encode() + b"\xff"
     passed = b"".join([await relay.feed(data[at : at + size]) for at in range(0, len(data), size)])
     assert len(relay._buffer) <= 40
-    assert passed + relay.finish() == data.replace("gehéim".encode(), b"[redacted]")
+    assert passed + relay.finish() == data.replace("gehéim".encode(), b"[redacted]") + b"\n"
 
 
 class Files:
