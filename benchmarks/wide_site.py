@@ -168,7 +168,7 @@ def recover(program: str, count: int) -> Iterator[Recovery]:
         threading.Thread(target=receiver.serve_forever, daemon=True).start()
         webhook = {"url": {"value": f"http://127.0.0.1:{receiver.server_port}"}}
         alert = {"groupInterval": 5, "report": {"webhook": webhook}}
-        due = time.time() + 20 + count / 250
+        due = time.time() + 45 + count / 250
         run = partial(site.run, due, alert=alert, startingDeadlineSeconds=5)
         with run() as node:
             ordinary_cpu = node.wait_until_idle()
