@@ -30,6 +30,11 @@ class DirectoryNames:
         self._descriptors: list[int] = []  # At most one. Two threads can pop from a list without closing it twice.
         self._taken: object = None
 
+    @property
+    def is_only_holder(self) -> bool:
+        """True if this process holds its names, and no other had one of them when it took them."""
+        return self._taken is not None
+
     def take(self, directory: str, names: Sequence[str]) -> str | None:
         """Hold only these names. Return one that another process holds too, or None. Blocks, and raises ``OSError``.
 

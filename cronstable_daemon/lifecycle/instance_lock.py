@@ -70,6 +70,7 @@ class InstanceLock:
         self._named: Config | None = None
         self._is_released = False
         self._has_warned = False
+        self._taken_at: float | None = None  # the wall time at which the start got the names in the directory
         self.awaited: Conflict | None = None
         """The daemon for which this one stands by."""
 
@@ -131,6 +132,11 @@ class InstanceLock:
         if not self._names.can_stand_by or self._names.directory is None:
             return False
         return await self._run_in_thread(partial(self._directory.find, self._names.directory, [token])) is not None
+
+    def get_alone_since(self, job: str) -> float | None:
+        """Return since when no other daemon can start the job on this store, or None if the names do not show that."""
+        is_locked = self._names.can_stand_by and self._directory.is_only_holder
+        return self._taken_at if is_locked and job in self._names.jobs.values() else None
 
     def _release_directory(self) -> None:
         self._owner_file.release()
@@ -211,7 +217,9 @@ class InstanceLock:
             await self._run_in_thread(self._owner_file.take)
             name = await self._run_in_thread(partial(self._directory.take, names.directory, names.in_directory))
             return None if name is None else Conflict(Holder(), names.jobs.get(name))
-        return await self._run_in_thread(partial(self._take_if_free, names, names.directory))
+        conflict = await self._run_in_thread(partial(self._take_if_free, names, names.directory))
+        self._taken_at = self._clock.now().wall if conflict is None else None
+        return conflict
 
     def _take_if_free(self, names: DaemonNames, directory: str) -> Conflict | None:
         """Take all names in the directory, or none. This blocks."""

@@ -16,7 +16,7 @@ def build_components(first: LoadResult, config: Config, deps: Dependencies) -> C
     runs.build_reporting(parts, deps)
     saved = retries.build_saved(parts)
     sequences = retries.build_sequences(parts, saved)
-    retries.build_scan(parts, saved, sequences)
+    retries.build_scan(parts, saved, sequences, deps.instance_lock)
     runs.build_ending(parts)
     runs.build_launcher(parts, deps)
     runs.build_recovery(parts, deps)

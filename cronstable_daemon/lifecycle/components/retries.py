@@ -27,6 +27,7 @@ from cronstable_daemon.engine.retry.sequences import RetrySequences
 from cronstable_daemon.engine.retry.stored_cancel import StoredRetryCanceller
 from cronstable_daemon.engine.retry.timer import RetryTimer
 from cronstable_daemon.lifecycle.components.components import Components
+from cronstable_daemon.lifecycle.instance_lock import InstanceLock
 
 
 class SavedParts(Struct, frozen=True):
@@ -158,7 +159,7 @@ def build_sequences(parts: Components, saved: SavedParts) -> SequenceParts:
     return SequenceParts(job_checks, reservations, retry_sequences, sequence_ending)
 
 
-def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts) -> None:
+def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts, lock: InstanceLock) -> None:
     """Build what finds the retries that no daemon holds."""
     parts.scan_agenda = ScanAgenda()
     parts.inherited_retries = InheritedRetries(
@@ -224,6 +225,7 @@ def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts) -
         claims=parts.claim_log_client,
         history=parts.run_history,
         scopes=parts.job_scopes,
+        get_alone_since=lock.get_alone_since,
         log=parts.log,
     )
     parts.retry_scan = RetryScan(

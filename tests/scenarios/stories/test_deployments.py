@@ -274,6 +274,21 @@ async def test_retries_pass_on_while_the_old_container_still_has_a_run(name):
         assert (len(site.starts), site.messages) == (5, [])
 
 
+@HOST_NAMES
+@pytest.mark.parametrize("stands_by", [True, False])
+@virtual
+async def test_a_retry_passes_on_when_the_old_container_is_killed(name, stands_by):
+    async with Volume(job("charge", NIGHTLY, onFailure=retry_after(40), alert=ALERT), lasts=1).running() as site:
+        site.script = lambda process: setattr(process, "exit_code", int(not process.attempt))
+        old = await site.start()
+        await site.wait_until(10)
+        new = await site.start(name, wait=1) if stands_by else None
+        old.kill()
+        new = new or await site.start(name)
+        await site.wait_until(300)
+        assert (site.list_starts("charge"), site.messages) == ([(old, 0), (new, 41)], [])
+
+
 @virtual
 async def test_a_child_and_a_pool_wait_for_the_run_in_the_old_container():
     jobs = [job("export", NIGHTLY, pool="db"), job("vacuum", NIGHTLY, pool="db"), child("report", "export")]

@@ -4,6 +4,7 @@
 """
 
 import logging
+from collections.abc import Callable
 
 import anyio
 from attrs import define
@@ -27,8 +28,8 @@ from cronstable_daemon.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVA
 class OtherNames:
     """The part of the scan for a retry that another node name has saved, and that this node may not simply take over.
 
-    A lone daemon makes the retry that its predecessor has left at an orderly stop. Every other one is reported, or
-    causes a warning. Each method returns the delay until the next check, or None.
+    A lone daemon makes the retry that its predecessor has left at an orderly stop, or by its death. Every other one is
+    reported, or causes a warning. Each method returns the delay until the next check, or None.
     """
 
     _found: FoundRetries
@@ -40,6 +41,7 @@ class OtherNames:
     _claims: ClaimLogClient
     _history: RunHistory
     _scopes: JobScopes
+    _get_alone_since: Callable[[str], float | None]
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
@@ -89,12 +91,17 @@ class OtherNames:
             return min(grace_left, SCAN_INTERVAL) if grace_left > 0 else await self._check_overdue(name, record)
         if job is not None and isinstance(record, Handoff):
             return await self._takeover.resolve(name, record, (), has_store=True)
+        alone_since = self._get_alone_since(name)
+        if job is not None and not job.schedule.reboot and alone_since is not None and record.at <= alone_since:
+            # Its daemon has lost the job's lock without an offer, so it is dead. A frozen one would keep the lock.
+            offer = Handoff(record.planned, get_writer(record), record.token, record.at)
+            return await self._takeover.resolve(name, record, (offer,), has_store=True)
         return await self._end_after_grace(name, record)
 
     async def _end_after_grace(self, name: str, record: OpenRecord) -> Seconds | None:
         """End a retry that the daemon before this one has not left in order, once it is overdue or superseded.
 
-        It is never started here, because a frozen daemon would start it again.
+        It is not started here, because that daemon may only be frozen, and would then start it again.
         """
         planned = record.planned
         now = self._retry_log.read_time()
