@@ -228,6 +228,19 @@ async def test_added_jobs_rule_reports_a_time_before_the_next_leader_had_the_job
         assert await list_repairs(second) == [f"rerun bill --scheduled-at {TIME}"]
 
 
+@virtual
+async def test_added_jobs_rule_asks_the_other_nodes_also_if_the_next_leader_has_just_started():
+    async with Containers(SYNC).running() as site:
+        leader, first = await site.start("a"), await site.start("b")
+        await site.wait_until(-10)
+        await give(site, first, SYNC, BILL)
+        await site.wait_until(10)
+        last = await site.start("c")
+        await lead_in_turn(site, leader, last, 10)
+        await site.wait_until(50)
+        assert (list_starts(site), list_alerted(site)) == ([], ["bill"])
+
+
 @pytest.mark.parametrize(("takeover", "starts", "alerted"), [(10, [("bill", 0)], []), (40, [], ["bill"])])
 @virtual
 async def test_added_jobs_rule_starts_only_what_the_log_still_lists_after_a_leader_of_3_0(
