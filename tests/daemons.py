@@ -304,6 +304,9 @@ class _NoLock:
 
     hand_over = follow
 
+    def get_alone_since(self, job):
+        return None
+
     async def is_finishing(self, token):
         return False
 
