@@ -54,11 +54,13 @@ class AddedJobFinder:
         return former is None or former.is_disabled
 
     async def _read_members(self) -> list[JobSetSnapshot]:
-        """Return the job-set snapshots of the nodes that are up. Only a shared store has those of other nodes."""
+        """Return the job-set snapshots of the nodes that have not stopped. Only a shared store has the others'."""
         cluster = self._host.snapshot().cluster_runs
         if cluster is None or not self._state.shared:
             return []
-        names = [member.name for member in cluster.list_members() if member.status == "up"]
+        # A new leader can be only seconds old. A node looks silent to it until it has read that node's last update.
+        await cluster.refresh()
+        names = [member.name for member in cluster.list_members() if member.status != "stopped"]
         found = [await self._snapshots.read_node(name) for name in names]
         return [snapshot for snapshot in found if snapshot is not None]
 
