@@ -477,8 +477,8 @@ async def test_a_burst_of_successes_needs_no_outbox_entry_and_no_more_appends():
             if state == "shared":
                 last = decode_record(records.pop())
                 assert (last.starts, list(last.changes.metadata)) == ((), ["stamp"])
-            sizes.append(len(records))
-    assert sizes[1] <= sizes[0]
+            sizes.append(sum(decode_record(record).head.at >= DUE for record in records))
+    assert 0 < sizes[1] <= sizes[0]
 
 
 @pytest.mark.parametrize("dies_at", [2.1, 45])
