@@ -102,7 +102,7 @@ class Console:
         with self._ready:
             # One read of short lines can exceed the limit as JSON, so the data itself does not count.
             if self._is_full(limit):
-                self._dropped[run and run.job] += 1
+                self._dropped[None if run is None else run.job] += 1
                 if run is not None:
                     self._losses.add(run.job)
                 return
