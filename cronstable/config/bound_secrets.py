@@ -147,7 +147,7 @@ def select_secrets(section: Section, address: str | None, written_for: Sequence[
 
 
 def _has_secret(value: Json) -> bool:
-    return isinstance(value, dict) and "secret" in value
+    return isinstance(value, dict) and bool(value.get("secret"))
 
 
 async def prepare_to_send(section: Section, host: Host) -> Section:

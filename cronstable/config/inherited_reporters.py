@@ -114,7 +114,8 @@ def _check_hosts(path: KeyPath, section: Section, environ: Mapping[str, str]) ->
     is_known &= all(level.address is None or text is not None for level, text in zip(levels, written_for, strict=True))
     if is_known:
         message = f"this host does not get the inherited {names}, written for another host"
-        hint = f"write `{withheld[0]}: null` here to confirm that, or repeat what this host needs"
+        nulls = " and ".join(f"`{key}: null`" for key in withheld)
+        hint = f"write {nulls} here to confirm that, or repeat what this host needs"
         yield Problem((*path, host_key), message, Severity.ADVISORY, hint=hint)
     else:
         message = f"this address gets the inherited {names} only if it has the host of the inherited `{host_key}`"

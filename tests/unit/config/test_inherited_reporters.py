@@ -92,6 +92,9 @@ def list_remarks(result):
         ("webhook", [{"url": {"value": ""}} | KEY, {}, {}, B], B | KEY, False),
         ("webhook", [A | KEY, {}, {}, B | KEY], B | KEY, False),
         ("webhook", [A | KEY, {}, {}, B | {"headers": None}], B, False),
+        ("webhook", [A | KEY | SIGNED, {}, {}, B | {"headers": None, "signature": None}], B, False),
+        ("webhook", [A | SIGNED, {}, {}, {"signature": None}], A, False),
+        ("webhook", [A | SIGNED, {}, {}, B | {"signature": {"secret": None}}], B, True),
         (
             "webhook",
             [A | SIGNED, {}, {}, B | {"signature": {"secret": {"value": "own"}}}],
