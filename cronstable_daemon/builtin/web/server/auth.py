@@ -30,7 +30,7 @@ _NOT_LOCAL = Refusal(
 )
 _NOT_ROOT = Refusal(
     "only root may do this without a token, because the daemon runs as root; "
-    "use sudo, or add a token to web.authTokens",
+    "use sudo, or add a token to web.authTokens; behind a proxy, the user of the proxy counts",
     Code.NO_TOKENS,
 )
 
