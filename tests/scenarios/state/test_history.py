@@ -8,11 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.api import Pause, RecordsUnreadable, Resume, StartRun
+from cronstable.api import Document, Pause, RecordsUnreadable, Resume, StartRun
 from cronstable.model.redaction import MASK, Mask, find_secret_sources
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger, merge_rows
 from cronstable.model.secret_names import is_secret_variable, looks_secret
 from cronstable.testing.clock import run_virtual, until
+from cronstable_daemon.engine.state import longest_successes
 from cronstable_daemon.engine.state.output_archive import MAX_ARCHIVED_BYTES, keep_tail
 from cronstable_daemon.engine.state.rules.records import decode, decode_run, encode, encode_run, make_stream_name
 from tests.daemons import DUE, Fleet, Node, make_job
@@ -53,6 +54,9 @@ class Histories(Fleet):
 
     def __init__(self, *jobs, **options):
         super().__init__(*jobs, state="local", lasts=1.0, **options)
+        # In a store without this document, the daemon searches the histories of frequent jobs once more.
+        contents = self.get_contents()
+        contents.documents[longest_successes.DOCUMENT] = Document(encode({"jobs": {}}), contents.allocate_id())
 
     def script(self, process):
         process.stdout = self.stdout.encode()

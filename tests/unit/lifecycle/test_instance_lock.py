@@ -52,7 +52,7 @@ def make_lock(**parts):
         "service_uid": None,
         "is_typed": False,
         "threads": Mock(run=AsyncMock(side_effect=lambda call, **_: call())),
-        "clock": AsyncMock(),
+        "clock": Mock(sleep=AsyncMock()),
         "log": Mock(),
     }
     return InstanceLock(**defaults | parts)
