@@ -94,7 +94,10 @@ class _News(Enum):
 
 _EDITS: Final[dict[str | None, _News]] = {"disabled": _News.DISABLED, "edited": _News.EDITED, "removed": _News.REMOVED}
 """The news for each ``skip_detail`` of an edit's row."""
-_UNSTORED_REASON: Final = "the daemon stops, and the state store has not taken the latest starts"
+_UNSTORED_REASON: Final = (
+    "the daemon stops, and the state store has not taken the latest starts; "
+    "do not repeat these runs if the next daemon calls them missed"
+)
 _ENDS: Final = (_News.DISMISSED, _News.RECOVERED, *_EDITS.values())
 """The news of an alert that is over. Its entry has no error."""
 

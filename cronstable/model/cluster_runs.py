@@ -137,7 +137,7 @@ def _explain_age(job: Job, runs: JobRuns) -> str:
         return f"the limit is {format_span(max(1, limit))} (sla.maxRuntimeSeconds)"
     record = "the job has not succeeded yet"
     if runs.longest_success is not None:
-        record = f"recent successes took at most {format_span(runs.longest_success)}"
+        record = f"no recent success took more than {format_span(runs.longest_success)}"
     return f"{record} (to allow more, set sla.maxRuntimeSeconds)"
 
 

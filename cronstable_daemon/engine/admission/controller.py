@@ -241,7 +241,7 @@ class AdmissionController(RunObserver):
     def cancel(self, job: str, until: float, by: str) -> int:
         """Skip the job's waiting attempts and repeats up to a scheduled time. Return their number."""
         self.logged.follow()
-        skip = Decision(Verdict.SKIP, Reason.CANCELLED, MappingProxyType({"detail": f"cancelled by {by[:MAX_LABEL]}"}))
+        skip = explain_cancellation(by)
         dropped = [each for each in self.list_waiting(job) if (each.key.scheduled_at or 0) <= until]
         for waiter in dropped:
             self.queue.dismiss(waiter, skip)
@@ -468,6 +468,11 @@ class AdmittingLauncher:
         if claim is not None:
             return self._launcher.launch(attempt, decision, claim)
         return self._admissions.admit(attempt, decision, partial(self._launcher.launch, claim=None))
+
+
+def explain_cancellation(by: str) -> Decision:
+    """Return the skip of a waiting attempt that somebody has cancelled."""
+    return Decision(Verdict.SKIP, Reason.CANCELLED, MappingProxyType({"detail": f"cancelled by {by[:MAX_LABEL]}"}))
 
 
 def _is_waiting(answer: Decision) -> bool:

@@ -2,7 +2,7 @@
 
 import heapq
 from bisect import insort
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import Final
@@ -10,12 +10,13 @@ from typing import Final
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
+from cronstable.model.admission import WaitingAttempt
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import OVERTAKEN, Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.system.wakeup import EventWakeup
-from cronstable_daemon.engine.admission.controller import AdmissionController
+from cronstable_daemon.engine.admission.controller import AdmissionController, explain_cancellation
 from cronstable_daemon.engine.admission.stored import StoredWait, StoredWaits
 from cronstable_daemon.engine.claims.values import is_exclusive
 from cronstable_daemon.engine.dispatcher import Dispatcher
@@ -35,7 +36,9 @@ PAUSE_DELAY: Final[Seconds] = 5.0
 """How long the starts wait after a freeze, so that this node can learn of a pause that another node has set."""
 MAX_LEFT: Final = 2000
 """The most times that a stop leaves to the next daemon. Each costs a write, for which a handover waits."""
+WAITS_FOR_PLACE: Final = "waits for its turn among the late starts"
 
+type _Waits = Mapping[str, tuple[WaitingAttempt, ...]]
 type _Start = tuple[EpochSeconds, str]
 """A scheduled time, and the name of its job."""
 
@@ -70,12 +73,16 @@ class LateStartQueue(RunObserver):
         self._leading: set[str] = set()  # the jobs with a late run that their further times wait for
         self._children: dict[str, list[str]] = {}  # by job: the children that stay here until its oldest time leaves
         self._not_before = 0.0  # a boot time
+        self._since: dict[str, float] = {}  # by job: the wall time of its last `add`
+        self._shown: tuple[_Waits, _Waits] | None = None  # the last argument and result of `add_waits`
         self._woken = EventWakeup()
 
     def add(self, job: Job, times: Sequence[EpochSeconds]) -> None:
         """Have these occurrences started after the next ``release``."""
         self._jobs[job.name] = job
         self._added[job.name] = None
+        self._since[job.name] = self._clock.now().wall
+        self._shown = None
         for at in times:
             # If the clock is fast and is then set back, these times must not fall due beside their late starts.
             self._due.mark(job.name, TimeRange.of(at))
@@ -94,6 +101,25 @@ class LateStartQueue(RunObserver):
     def list_backlog(self, name: str) -> Sequence[EpochSeconds]:
         """Return the job's occurrences that wait for their turn, oldest first."""
         return self._waiting.get(name, ())
+
+    def add_waits(self, others: _Waits) -> _Waits:
+        """Return the waiting attempts by job, with those of this queue. It stays the same object until a change."""
+        if not self._waiting:
+            return others
+        if self._shown is None or self._shown[0] is not others:
+            waits = dict(others)
+            for name, times in self._waiting.items():
+                own = (WaitingAttempt(name, at, 0, self._since[name], WAITS_FOR_PLACE) for at in times)
+                waits[name] = (*others.get(name, ()), *own)
+            self._shown = others, MappingProxyType(waits)
+        return self._shown[1]
+
+    def cancel(self, name: str, until: float, by: str) -> int:
+        """Skip the job's waiting times up to a scheduled time. Return their number."""
+        cancelled = [at for at in self.list_backlog(name) if at <= until]
+        for at in cancelled:
+            self._skip_oldest(name, at, explain_cancellation(by))
+        return len(cancelled)
 
     def on_decided(self, record: DecisionRecord) -> None:
         times = self._waiting.get(record.job)
@@ -150,11 +176,14 @@ class LateStartQueue(RunObserver):
             at = times[0]
             if (skip := self._find_skip(job, at)) is None:
                 return None if name in self._leading else (at, name)
-            self._remove_oldest(name)
-            self._stored.drop(self._describe(name, at).key)
-            self._recorder.record(job, at, skip)
-            self._look_at(name)
+            self._skip_oldest(name, at, skip)
         return None
+
+    def _skip_oldest(self, name: str, at: EpochSeconds, skip: Decision) -> None:
+        self._remove_oldest(name)
+        self._stored.drop(self._describe(name, at).key)
+        self._recorder.record(self._get_job(name), at, skip)
+        self._look_at(name)
 
     def _find_skip(self, job: Job, at: EpochSeconds) -> Decision | None:
         """Return why an occurrence of the backlog no longer starts. The dispatcher checks the rest."""
@@ -192,6 +221,7 @@ class LateStartQueue(RunObserver):
         return self._gate.jobs.get(name, self._jobs[name])  # The gate refuses a job that a reload has removed.
 
     def _remove_oldest(self, name: str) -> None:
+        self._shown = None
         del self._waiting[name][0]
         if not self._waiting[name]:
             del self._waiting[name]

@@ -117,7 +117,8 @@ class UnstoredRuns(RunObserver):
         """Return the report and its sections: those of ``alert``, or else of the first failure hook that has one."""
         detail = (
             f"{_describe_run(record)} has ended ({record.outcome.value}), but the daemon stops and the state store has "
-            "not taken its start; the next daemon may run it again, and perhaps earlier runs of this outage"
+            "not taken its start; the next daemon may run it again, and perhaps earlier runs of this outage; "
+            "do not repeat them if it calls them missed"
         )
         row = replace(record, outcome=Outcome.SKIPPED, fail_reason=None, skip_reason=UNSTORED, skip_detail=detail)
         policy = get_alert_policy(job.options)

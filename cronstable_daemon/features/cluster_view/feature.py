@@ -43,6 +43,7 @@ class ClusterViewFeature(Feature):
             active=core.active_runs,
             retries=core.retry_manager,
             admissions=core.admission_controller,
+            late_starts=core.late_start_queue,
         )
         self._build_statuses(core)
         self._build_replica(core)

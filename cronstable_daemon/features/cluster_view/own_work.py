@@ -13,6 +13,7 @@ from cronstable.model.job import Job
 from cronstable.model.runs import PendingRetry, RunKey
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.features.cluster_view.rules.waits import View
@@ -28,6 +29,7 @@ class OwnWork:
     _active: ActiveRuns
     _retries: RetryManager
     _admissions: AdmissionController
+    _late_starts: LateStartQueue
 
     def get_view(self) -> ClusterView | None:
         """Return the election's view, or None if there is none."""
@@ -80,7 +82,10 @@ class OwnWork:
 
     def describe_waits(self) -> View:
         """Return the waiting attempts, the pools and the retries. A stopping node has left them to the next leader."""
-        return ({}, {}, {}) if self._loaded.stopping else (*self._admissions.describe(), self._retries.pending)
+        if self._loaded.stopping:
+            return {}, {}, {}
+        waiting, pools = self._admissions.describe()
+        return self._late_starts.add_waits(waiting), pools, self._retries.pending
 
     def end_replaced(self, ids: Collection[str]) -> None:
         """End the runs with these ids, because their job's new owner replaces them."""

@@ -11,6 +11,7 @@ from cronstable.model.cluster_runs import Cancelled
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.journal.active import ActiveRun, ActiveRuns
+from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.features.cluster_view.own_work import OwnWork
 from cronstable_daemon.features.control.rules.cancelling import Work
@@ -28,6 +29,7 @@ class CancellableWork:
     _active: ActiveRuns
     _retries: RetryManager
     _admissions: AdmissionController
+    _late_starts: LateStartQueue
     _claims: ClaimLogClient
 
     def describe(self, name: str) -> Work:
@@ -41,7 +43,7 @@ class CancellableWork:
         started = {run.key.run_id: _get_work_id(run) for run in runs if not run.queued}
         if (first := self._retries.get_first_run(name)) is not None:
             ids.add(first.run_id)
-        if times := self._admissions.list_times(name):
+        if times := [*self._admissions.list_times(name), *self._late_starts.list_backlog(name)]:
             ids.add(f"{WAITING_UNTIL}{max(times)}")
         return Work(tuple(sorted(ids)), bool(self._own.is_per_node(name)), started)
 
@@ -54,7 +56,7 @@ class CancellableWork:
         # Record deferred run ends first, so that those runs count as finished.
         self._active.ends.flush(name)
         until = math.inf if ids is None else _find_waiting_until(ids)
-        waiting = self._admissions.cancel(name, until, by)
+        waiting = self._admissions.cancel(name, until, by) + self._late_starts.cancel(name, until, by)
         if ids is not None:
             # A waiting attempt may have started since it was named.
             ids = set(ids)

@@ -144,6 +144,7 @@ def _build_cancel_commands(core: Components, view: ClusterViewFeature) -> Cancel
         active=core.active_runs,
         retries=core.retry_manager,
         admissions=core.admission_controller,
+        late_starts=core.late_start_queue,
         claims=core.claim_log_client,
     )
     return CancelCommands(

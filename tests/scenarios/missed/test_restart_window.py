@@ -330,6 +330,20 @@ async def test_late_starts_go_oldest_first_and_sixteen_at_a_time(gap, lasts, ste
 
 
 @virtual
+async def test_a_start_that_waits_for_a_place_is_shown_and_can_be_cancelled():
+    site = Site(*CROWD, job("3 8 * * *", **ALERT), job("3 8 * * *", name="kept"))
+    site.lasts = 70
+    async with after_gap(site, "restart") as node:
+        for line in ("status job", "why job"):
+            assert "waits for its turn among the late starts" in (await type_in(node, line)).text
+        assert (await type_in(node, "cancel job")).code == 0
+        assert ("job" in node.snapshot().waiting, "kept" in node.snapshot().waiting) == (False, True)
+        await site.wait_until(400)
+        assert [start.job for start in site.starts if start.job in ("job", "kept")] == ["kept"]
+        assert (await read_skips(node), node.snapshot().waiting, site.messages) == ([(180, 1, "cancelled")], {}, [])
+
+
+@virtual
 async def test_a_waiting_time_gives_way_to_the_next_one_or_to_its_deadline():
     site = Site(*CROWD, job("3,4 8 * * *", **ALERT), job("3 8 * * *", name="urgent", startingDeadlineSeconds=40))
     site.lasts = 70

@@ -86,7 +86,7 @@ async def test_one_batch_teaches_all_later_daemons(setup):
         await anyio.sleep(30)
         assert (await list_health(site), list_subjects(site)) == ({"stuck"}, [STUCK])
         text = template_variables(site.messages[0])["message"]
-        assert "successes took at most 25 s (to allow more, set sla.maxRuntimeSeconds)" in text
+        assert "no recent success took more than 25 s (to allow more, set sla.maxRuntimeSeconds)" in text
 
 
 @virtual
@@ -147,7 +147,7 @@ async def test_the_longest_success_expires_and_the_last_one_does_not(days, longe
         await run_by_hand(site, math.inf)
         await pass_days(site, 1)
         (message,) = site.messages
-        assert f"over 1 d; recent successes took at most {longest} " in template_variables(message)["message"]
+        assert f"over 1 d; no recent success took more than {longest} " in template_variables(message)["message"]
 
 
 @pytest.mark.rotate("setup")

@@ -33,7 +33,7 @@ async def test_a_pile_has_one_alert_and_one_recovery(setup, nodes):
         assert (await site.judge("sync"), site.subjects) == ("running", [])
         await site.wait_until(78)
         assert (await site.judge("sync"), site.subjects) == ("stuck", [STUCK])
-        assert "over 36 s, and later runs pile up beside it; recent successes took at most 10 s" in get_text(site)
+        assert "over 36 s, and later runs pile up beside it; no recent success took more than 10 s" in get_text(site)
         await site.wait_until(126)
         site.lasts = 2
         first, *others = list(site.processes.values())

@@ -165,6 +165,7 @@ async def test_each_destination_gets_one_message(section):
         assert "job0, job1, job2, job3, job4" in text
         assert "rerun" not in text
         assert other == "Cron job 'other' may run twice"
+        assert all("do not repeat" in text for _, text in site.texts)
 
 
 @pytest.mark.parametrize("case", ["listed", "only a manual run is lost"])
