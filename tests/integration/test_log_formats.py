@@ -29,7 +29,7 @@ def test_output_that_is_not_captured_is_masked_json_and_fails_no_run(daemon):
         "command": r"echo $PASSWORD; printf 'a\377'; echo warning >&2",
         "environment": [{"key": "PASSWORD", "value": "hunter22"}],
         "captureStderr": False,
-        "failsWhen": {"producesStdout": True, "producesStderr": True},
+        "failsWhen": {"producesStderr": True},
     }
     run_once(daemon, job, *JSON)
     *output, result = [entry for entry in read_entries(daemon) if "run_id" in entry]

@@ -3,6 +3,7 @@
 Each server has its own name, zone, users, processes and boot ID. Shell functions stand in for systemd and SSH.
 """
 
+import json
 import os
 import re
 import subprocess
@@ -162,6 +163,11 @@ def form_cluster(shell, database, servers):
     deploy(shell, servers)
 
 
+def list_skipped(row):
+    first = int(datetime.fromisoformat(row["scheduled_at"]).timestamp())
+    return range(first, first + row.get("skipped_count", 1))
+
+
 def test_the_join_changes_nothing_and_one_edit_lets_a_job_fail_over(database, boot, shell, tmp_path):
     web1, web2 = servers = [boot("web1"), boot("web2")]
     steady = [
@@ -196,8 +202,14 @@ def test_the_join_changes_nothing_and_one_edit_lets_a_job_fail_over(database, bo
         "worker web1 ann Asia/Tokyo": 2,
         "worker web2 bob America/Lima": 1,
     }
+    # A restart starts only a job's newest time. Each older one has a row, and no other time is absent.
+    missed = json.loads(web2.run("cronstable runs --outcome missed -n 1000 --json"))["runs"]
+    assert {row["skip_cause"] for row in missed} <= {"overtaken"}
     for key in steady:
-        assert sorted(ledger[key]) == list(range(min(ledger[key]), max(ledger[key]) + 1)), key
+        job, server, *_ = key.split()
+        rows = [row for row in missed if row["node"] == server and row["job"].endswith(job)]
+        times = sorted([*ledger[key], *(at for row in rows for at in list_skipped(row))])
+        assert times == list(range(times[0], times[-1] + 1)), key
 
     shell.run(*PAGE["Let a job fail over"])
     upload(shell, [web2])

@@ -85,6 +85,7 @@ class Web:
         with node._own_context():
             kind = Connection if uid is None else UserConnection
             connection = kind(self._servers[node.host], logging.root, lambda: False, lambda: None)
+            connection.may_be_from_root = True  # It has no socket about which the kernel could be asked.
             with patch(f"{Connection.__module__}.read_peer_uid", return_value=uid):
                 connection.connection_made(answer := Answer(connection, peer))
             connection.data_received("\r\n".join([*lines, "", ""]).encode() + content)

@@ -207,6 +207,7 @@ def test_each_field_of_a_snapshot_is_classified():
         "output_faults",
         "plugin_faults",
         "tally",
+        "standby",
     }
     narrowed |= {"fleet", "different_jobs", "undelivered", "cluster_runs", "histories", "actions"}
     known = {*limits.PASSED, *limits.BY_JOB, *limits.JOB_SETS, *narrowed, "certificates", "peer_faults", "warnings"}

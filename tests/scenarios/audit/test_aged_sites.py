@@ -180,7 +180,7 @@ async def test_the_running_runs_need_no_stored_row(setup):
     async with running(setup, job("a")) as (fleet, node):
         await fleet.wait_until(30)
         fleet.script = lambda process: vars(process).update(lasts=100)
-        await fleet.wait_until(80)
+        await fleet.wait_until(70)  # Later, the watch for stuck runs reads the job's history once.
         answer, count = await count_rows(node, "/runs", {"outcome": "running"})
         assert (len(answer["running"]), answer["runs"], answer["problems"], count) == (1, [], [], 0)
 

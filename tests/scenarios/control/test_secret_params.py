@@ -130,13 +130,18 @@ async def test_the_default_is_no_part_of_the_job_set_id():
 
 @pytest.mark.parametrize("captures_stderr", [True, False])
 @virtual
-async def test_a_stream_that_is_not_captured_is_masked_but_neither_kept_nor_judged(captures_stderr, monkeypatch):
+async def test_a_stream_that_is_not_captured_is_masked_but_not_kept(captures_stderr, monkeypatch):
     passed = {"stdout": bytearray(), "stderr": bytearray()}
 
     async def check(has_runs):
         return None
 
-    streams = [SimpleNamespace(name=n, may_inherit=lambda: True, check=check, write=passed[n].extend) for n in passed]
+    def make_stream(name):
+        return SimpleNamespace(
+            name=name, may_inherit=lambda: True, check=check, write=lambda data, run: passed[name].extend(data)
+        )
+
+    streams = [*map(make_stream, passed)]
     monkeypatch.setattr(Node, "streams", streams)
 
     class Loud(Printing):
@@ -144,12 +149,12 @@ async def test_a_stream_that_is_not_captured_is_masked_but_neither_kept_nor_judg
             process.stdout = b"\xff known-0815\r\nand given-4711"
             process.stderr = b"given-4711\n"
 
-    job = JOB | {"captureStderr": captures_stderr, "failsWhen": {"producesStderr": False, "producesStdout": True}}
+    job = JOB | {"captureStderr": captures_stderr, "failsWhen": {"producesStderr": False}}
     async with Loud(job, state="shared").running() as fleet:
         node = await fleet.start()
         await node.do(StartRun("job", params=GIVEN))
         await anyio.sleep(30)
-        assert passed["stdout"] == b"\xff [redacted]\r\nand [redacted]"
+        assert passed["stdout"] == b"\xff [redacted]\r\nand [redacted]\n"
         assert passed["stderr"] == (b"" if captures_stderr else b"[redacted]\n")
         (row,) = node.get_rows()
         assert (row.outcome, row.stdout, row.stderr) == ("success", None, "[redacted]\n" if captures_stderr else None)

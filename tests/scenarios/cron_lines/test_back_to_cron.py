@@ -67,7 +67,8 @@ async def test_a_restart_starts_only_the_times_after_the_line_has_left_cron(cron
         await site.wait_until(200)
         change(crontab)
         node = await site.start(wait=20)
-        assert (list_times(site, "pay"), list_times(site, "own")) == (late, [120])
+        started = late if on_missed == "run-all" else late[-1:]
+        assert (list_times(site, "pay"), list_times(site, "own")) == (started, [120])
         assert await count_unknown(node) == 3 - len(late)
 
 

@@ -247,9 +247,9 @@ async def test_a_time_with_an_unknown_fate_is_not_started(forgotten, left, start
         await fleet.wait_until(100)
         record_gap = RunRecorder.record_gap
 
-        def forget(recorder, skipped, first, last, count, reason, detail=None):
+        def forget(recorder, skipped, first, last, count, reason, *more):
             reason = Reason.FATE_UNKNOWN if skipped.name == forgotten else reason
-            return record_gap(recorder, skipped, first, last, count, reason, detail)
+            return record_gap(recorder, skipped, first, last, count, reason, *more)
 
         with patch.object(RunRecorder, "record_gap", forget):
             node = await fleet.start("a", wait=10)

@@ -56,7 +56,9 @@ async def test_a_stop_reports_a_retry_that_the_store_never_got():
         await world.wait_until(10)
         await node.stop()
         await world.start_until(200)
-    assert (len(world.starts), world.given_up) == (1, [0])
+    # One message ends the retry. The other says that the store lacks the run's start.
+    assert (len(world.starts), world.given_up) == (1, [0, 0])
+    assert sorted(each.record.outcome for each in world.messages) == ["failure", "skipped"]
 
 
 @virtual
