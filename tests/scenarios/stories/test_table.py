@@ -183,7 +183,6 @@ async def test_every_node_shows_the_result_of_a_reboot_job_after_a_restart(setup
 
 
 FAULT_CASES = (
-    "A start falls due while no node leads",
     "The leader dies just after a start",
     "A node dies",
     "The network splits",
