@@ -67,8 +67,12 @@ def _merge_section(written: Sequence[Section], rule: Rule | None) -> dict[str, J
     for part in written:
         inherited = {key for below in parts for key in list_credential_keys(below, rule)}
         dropped = {key for key in inherited if isinstance(part.get(key), Null)}
-        parts = [{key: value for key, value in each.items() if key not in dropped} for each in (*parts, part)]
+        parts = [_remove_keys(each, dropped) for each in (*parts, part)]
     return bind_secrets(reduce(deep_merge, parts, {}), parts, rule)
+
+
+def _remove_keys(section: Section, keys: set[str]) -> Section:
+    return {key: value for key, value in section.items() if key not in keys}
 
 
 def check_inheritance(

@@ -17,7 +17,7 @@ _SHARED_ALERT: Final = re.compile(
 
 
 class SalvagingReader(Reader):
-    """Presents the top-level keys that are valid YAML, even if their file is not. Of the others, it keeps ``alert``."""
+    """Reads the valid top-level keys of a file with broken YAML. Of a broken key, it keeps only ``alert``."""
 
     def read_text(self, path: str) -> str:
         return super().read_text(path) if os.path.isfile(path) else ""  # A pipe cannot be read again.

@@ -186,7 +186,8 @@ def _drop_made_up(rows: Sequence[RunRecord]) -> Sequence[RunRecord]:
     """Return the rows without the excused misses that a newer time has made up for, even before they were recorded."""
     if not any(row.skip_cause in EXCUSES for row in rows):
         return rows
-    newest = max((row.key.scheduled_at or 0 for row in rows if _leaves_no_work(row)), default=0)
+    done = filter(_leaves_no_work, rows)
+    newest = max((row.key.scheduled_at or 0 for row in done), default=0)
     return [row for row in rows if row.skip_cause not in EXCUSES or (_get_time(row) or 0) >= newest]
 
 

@@ -64,7 +64,7 @@ class Gap(Struct, frozen=True):
 
 
 def _find_rollout(lacked: LackedJobs, job: str) -> TimeRange:
-    """Return the times at which this node had one of the lacked jobs, or a node that got the edit earlier may have."""
+    """Return the period in which some node may have had the job, while the leader lacked it."""
     return TimeRange(min(lacked.loads[job], lacked.until - ROLLOUT_TIME), lacked.until)
 
 
