@@ -21,8 +21,8 @@ from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
-from cronstable_daemon.engine.journal.capture import LineBatch
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.capture import LineBatch
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.command import RunTools, run_command
 from cronstable_daemon.engine.runs.masking import SecretReader
 

@@ -41,7 +41,7 @@ from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
 from cronstable.system.threads import ThreadLanes
 from cronstable.testing.host import NoHttp, NoProcesses
-from cronstable_daemon.engine.journal.recent_output import RecentOutput
+from cronstable_daemon.engine.memory.recent_output import RecentOutput
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.rules.records import WriteKind, encode, encode_run, make_stream_name
 from cronstable_daemon.lifecycle.host import DaemonHost, Seams

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from cronstable.config import Config, LoadResult
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.features.audit.feature import AuditFeature
 from cronstable_daemon.features.cluster_view.feature import ClusterViewFeature
 from cronstable_daemon.features.control.feature import ControlFeature

@@ -41,8 +41,6 @@ from cronstable.model.events import RunStarted
 from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import Job, JobOptions
 from cronstable.plugin.manager import load_factory, load_plugins
-from cronstable.process.process_table import Orphan
-from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import SpawnFailed
 from cronstable.system.files import SystemFiles
 from cronstable.system.wakeup import EventWakeup
@@ -55,6 +53,8 @@ from cronstable_daemon.engine.state.rules import records
 from cronstable_daemon.lifecycle.dependencies import Dependencies
 from cronstable_daemon.lifecycle.host import Seams
 from cronstable_daemon.lifecycle.refusal_record import RefusalRecord
+from cronstable_daemon.system.process_table import Orphan
+from cronstable_daemon.system.reaper import Reaper
 
 DUE = 1_800_000_000
 """A full hour. ``Fleet.wait_until`` counts from it."""

@@ -6,10 +6,10 @@ from functools import partial
 from unittest.mock import Mock
 
 from cronstable.api import StoreUnavailable
-from cronstable.system.directory_names import DirectoryNames
 from cronstable.testing.clock import until
 from cronstable_daemon.lifecycle.identity import list_daemon_names
 from cronstable_daemon.lifecycle.instance_lock import InstanceLock
+from cronstable_daemon.system.directory_names import DirectoryNames
 from tests.daemons import DUE, Fleet, Node
 from tests.gossip import Gossip
 from tests.virtual_servers import Database, EtcdServer

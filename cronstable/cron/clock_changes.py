@@ -4,7 +4,7 @@ A gap is a range of skipped local times, and a fold is a range that occurs twice
 hour starts with ``*``) runs once at the end of a gap, and only in the first pass of a fold. Other schedules skip a gap
 and run in both passes.
 
-Instants are whole epoch seconds. Wall times are defined in ``cronstable.cron.calendar``.
+Instants are whole epoch seconds. Wall times are defined in ``cronstable.cron.compiled``.
 """
 
 from bisect import bisect_left
@@ -13,7 +13,7 @@ from functools import lru_cache
 
 from msgspec import Struct
 
-from cronstable.cron.calendar import Calendar
+from cronstable.cron.compiled import CompiledLine
 
 UTC_NAMES = frozenset(f"{area}{name}" for area in ("", "Etc/") for name in ("UTC", "UCT", "Universal", "Zulu"))
 """The names that share the file of UTC. In a container, a mount of /etc/localtime puts another zone there."""
@@ -81,26 +81,26 @@ def find_reached_wall(instant: int, zone: tzinfo) -> int:
 
 
 @lru_cache(maxsize=2048)  # An audit asks for each time of a full history, and then again for the next such job.
-def find_next(calendar: Calendar, zone: tzinfo, fixed: bool, after: int) -> int | None:
+def find_next(line: CompiledLine, zone: tzinfo, fixed: bool, after: int) -> int | None:
     """Return the first occurrence strictly after ``after``. Cached, because many jobs share a schedule."""
     after = max(after, EARLIEST)
     if after > LATEST:
         return None
     if isinstance(zone, timezone):
         offset = _to_seconds(zone.utcoffset(None))
-        found = calendar.next_wall(after + offset)
+        found = line.next_wall(after + offset)
         return None if found is None else found - offset
     wall = after + get_offset(after, zone)
-    match = calendar.next_wall(wall)
+    match = line.next_wall(wall)
     fold = find_change_at(wall, zone)
     if fold is not None and not fold.is_gap:
         in_first_pass = after < fold.at
         if fixed:
-            match = match if in_first_pass else calendar.next_wall(fold.wall_high - 1)
+            match = match if in_first_pass else line.next_wall(fold.wall_high - 1)
         elif match is not None and match < fold.wall_high:
             return match - (fold.before if in_first_pass else fold.after)
         elif in_first_pass:
-            repeated = calendar.next_wall(fold.wall_low - 1)
+            repeated = line.next_wall(fold.wall_low - 1)
             if repeated is not None and repeated < fold.wall_high:
                 return repeated - fold.after
     while match is not None:
@@ -111,30 +111,30 @@ def find_next(calendar: Calendar, zone: tzinfo, fixed: bool, after: int) -> int 
             return match - change.before
         if fixed:
             return change.at
-        match = calendar.next_wall(change.wall_high - 1)
+        match = line.next_wall(change.wall_high - 1)
     return None
 
 
-def find_previous(calendar: Calendar, zone: tzinfo, fixed: bool, before: int) -> int | None:
+def find_previous(line: CompiledLine, zone: tzinfo, fixed: bool, before: int) -> int | None:
     """Return the last occurrence strictly before ``before``."""
     before = min(before, LATEST)
     if before < EARLIEST:
         return None
     if isinstance(zone, timezone):
         offset = _to_seconds(zone.utcoffset(None))
-        found = calendar.prev_wall(before + offset)
+        found = line.prev_wall(before + offset)
         return None if found is None else found - offset
     wall = before + get_offset(before, zone)
-    match = calendar.prev_wall(wall)
+    match = line.prev_wall(wall)
     fold = find_change_at(wall, zone)
     if fold is not None and not fold.is_gap:
         in_first_pass = before < fold.at
         if fixed:
-            match = match if in_first_pass else calendar.prev_wall(fold.wall_high)
+            match = match if in_first_pass else line.prev_wall(fold.wall_high)
         elif match is not None and match >= fold.wall_low:
             return match - (fold.before if in_first_pass else fold.after)
         elif not in_first_pass:
-            earlier = calendar.prev_wall(fold.wall_high)
+            earlier = line.prev_wall(fold.wall_high)
             if earlier is not None and earlier >= fold.wall_low:
                 return earlier - fold.before
     while match is not None:
@@ -145,7 +145,7 @@ def find_previous(calendar: Calendar, zone: tzinfo, fixed: bool, before: int) ->
             return match - (change.before if fixed else change.after)
         if fixed and change.at < before:
             return change.at
-        match = calendar.prev_wall(change.wall_low)
+        match = line.prev_wall(change.wall_low)
     return None
 
 

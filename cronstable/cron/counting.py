@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from datetime import timezone, tzinfo
 from functools import lru_cache
 
-from cronstable.cron.calendar import Calendar
 from cronstable.cron.clock_changes import EARLIEST, LATEST, ClockChange, find_changes, get_offset
+from cronstable.cron.compiled import CompiledLine
 from cronstable.cron.expression import Schedule, SchedulePart
 
 _DAY = 86_400
@@ -92,12 +92,12 @@ def _mark_term(term: SchedulePart, start: int, until: int) -> int:
     return mask & ((2 << (until - start)) - 1)
 
 
-def _mark_walls(calendar: Calendar, wall: int, length: int) -> int:
+def _mark_walls(line: CompiledLine, wall: int, length: int) -> int:
     """Return a mask of the matches among ``length`` wall times from ``wall``. They lie on at most two days."""
     midnight, mask = wall - wall % _DAY, 0
     for shift in (0, _DAY):
-        if calendar.count_walls(midnight + shift - 1, midnight + shift + _DAY - 1):
-            mask |= _mark_day(calendar.hours, calendar.minutes, calendar.seconds) << shift
+        if line.count_walls(midnight + shift - 1, midnight + shift + _DAY - 1):
+            mask |= _mark_day(line.hours, line.minutes, line.seconds) << shift
     return mask >> (wall - midnight) & ((1 << length) - 1)
 
 

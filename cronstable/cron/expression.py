@@ -8,8 +8,8 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from cronstable.cron.calendar import NO_CALENDAR, Calendar, DayMatch, compile_calendar
 from cronstable.cron.clock_changes import EARLIEST, LATEST, find_change_at, find_next, find_previous, get_offset
+from cronstable.cron.compiled import NO_LINE, CompiledLine, DayMatch, compile_line
 from cronstable.cron.exclusions import Exclusion, NamedCalendar
 from cronstable.cron.fields import COLUMNS, MAX_LENGTH, FieldError, resolve_hash, shorten
 from cronstable.cron.interval import Interval
@@ -82,7 +82,7 @@ class Schedule:
     day_match: DayMatch = "any"
     resolved: str = ""
     fixed: bool = True
-    calendar: Calendar = NO_CALENDAR
+    calendar: CompiledLine = NO_LINE
     terms: tuple[SchedulePart, ...] = ()
     calendars: tuple[NamedCalendar, ...] = ()
 
@@ -103,7 +103,7 @@ class Schedule:
             columns = _pad_columns(words)
             if "h" in collapsed or "H" in collapsed or "~" in collapsed:
                 columns = tuple(resolve_hash(name, word, job_name) for name, word in zip(COLUMNS, columns, strict=True))
-            calendar = compile_calendar(columns, day_match)
+            compiled = compile_line(columns, day_match)
         except FieldError as error:
             raise _to_schedule_error(error, text, job_name) from None
         return Schedule(
@@ -112,7 +112,7 @@ class Schedule:
             day_match=day_match,
             resolved=_join_columns(columns, len(words), collapsed),
             fixed=not (columns[1].startswith("*") or columns[2].startswith("*")),
-            calendar=calendar,
+            calendar=compiled,
         )
 
     def next_after(self, t: int) -> int | None:

@@ -6,8 +6,8 @@ from dataclasses import replace
 from datetime import tzinfo
 from typing import Final
 
-from cronstable.cron.calendar import DayMatch
 from cronstable.cron.clock_changes import EARLIEST, LATEST, to_instant
+from cronstable.cron.compiled import DayMatch
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError, SchedulePart
 from cronstable.cron.fields import WEEKDAYS, FieldError, shorten

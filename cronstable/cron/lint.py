@@ -7,8 +7,8 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from cronstable.cron.calendar import MONTH_LENGTHS, Calendar
 from cronstable.cron.clock_changes import ClockChange, find_changes
+from cronstable.cron.compiled import MONTH_LENGTHS, CompiledLine
 from cronstable.cron.fields import COLUMN_BOUNDS, COLUMNS, WEEKDAYS, ColumnName, list_values, parse_field
 from cronstable.cron.phrases import describe_days, join_words, needs_both_days
 
@@ -32,7 +32,7 @@ class Lintable(Protocol):
     @property
     def fixed(self) -> bool: ...
     @property
-    def calendar(self) -> Calendar: ...
+    def calendar(self) -> CompiledLine: ...
 
 
 class Remark(Struct, frozen=True):

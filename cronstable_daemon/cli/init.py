@@ -13,8 +13,8 @@ import click
 from cronstable.plugin.hints import PATHS, STATE_STORE
 from cronstable.plugin.manager import KEY
 from cronstable.system.clock import SystemIds
-from cronstable_daemon.cli.loading import load_plugins_and_warn
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
+from cronstable_daemon.loading.loaders import load_plugins_and_warn
 
 FILE_NAME: Final = "cronstable.yaml"
 TOKEN_FILE_NAME: Final = "cronstable.token"

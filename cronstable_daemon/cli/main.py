@@ -11,9 +11,9 @@ from contextlib import redirect_stdout
 from typing import Final, NoReturn
 lazy import logging
 
-from cronstable.system.signals import handle_early_signals
-from cronstable_daemon.cli.refusal import print_refusal
 from cronstable_daemon.cli.registry import COMMANDS, COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, USAGE, Task
+from cronstable_daemon.start.refusal import print_refusal
+from cronstable_daemon.system.signals import handle_early_signals
 lazy from cronstable import __version__
 lazy from cronstable.config.plugin_uses import import_used
 lazy from cronstable.cron.lengths import parse_seconds
@@ -21,9 +21,9 @@ lazy from cronstable.model.finding import ProblemKind
 lazy from cronstable.model.printable import format_count
 lazy from cronstable.plugin.bugs import TRACEBACK_LOG
 lazy from cronstable_daemon.cli.completion import complete
-lazy from cronstable_daemon.cli.loading import load_once, print_findings
 lazy from cronstable_daemon.cli.plugin_commands import list_plugin_commands
 lazy from cronstable_daemon.cli.subcommand import invoke
+lazy from cronstable_daemon.loading.loaders import load_once, print_findings
 
 LOG_FORMATS: Final = ("text", "json")
 LEVELS: Final = ("debug", "info", "warning", "error", "critical")
@@ -200,7 +200,7 @@ def _run_options(options: argparse.Namespace, prepare_tls: Callable[[], None]) -
     keep_going = options.keep_going or _SWITCH[switch]
     with handle_early_signals():
         prepare_tls()
-        from cronstable_daemon.cli.serve import DaemonOptions, serve
+        from cronstable_daemon.start.serve import DaemonOptions, serve
 
         return serve(DaemonOptions(path, options.log_level.upper(), options.format, log_format, grace, keep_going))
 

@@ -70,9 +70,7 @@ COMMANDS: Final = {
     "diff": Subcommand(Task.WRITE, "compare a node's jobs with a configuration", "remote.diff:diff_command"),
     "schema": Subcommand(Task.WRITE, "print the JSON Schema of the configuration", "schema:schema_command"),
     "simulate": Subcommand(Task.WRITE, "test your jobs on simulated nodes, with faults", "simulate:simulate_command"),
-    "test-alert": Subcommand(
-        Task.WRITE, "send a sample through each reporter", "alert_test.command:alert_test_command"
-    ),
+    "test-alert": Subcommand(Task.WRITE, "send a sample through each reporter", "alert_test:alert_test_command"),
     "try": Subcommand(
         Task.WRITE, "run a job once on this machine, without a daemon", "trial.command:try_command", ends_by_sigint=True
     ),

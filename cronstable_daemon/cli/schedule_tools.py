@@ -11,8 +11,8 @@ from zoneinfo import ZoneInfo
 import click
 from msgspec import Struct
 
-from cronstable.cron.calendar import DayMatch
 from cronstable.cron.clock_changes import UTC_NAMES
+from cronstable.cron.compiled import DayMatch
 from cronstable.cron.describe import describe
 from cronstable.cron.exclusions import Exclusion
 from cronstable.cron.expression import ClockMark, Schedule, ScheduleError

@@ -7,9 +7,9 @@ from cronstable.model.account import Series
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision
 from cronstable.model.job import Job
-from cronstable.model.open_run import OpenRun
 from cronstable.model.run_date import RunDate
 from cronstable.model.runs import RunKey, RunRecord
+from cronstable_daemon.model.open_run import OpenRun
 
 
 class OccurrenceAdviser(Protocol):

@@ -8,14 +8,14 @@ import anyio
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.decision import Decision, Verdict
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.runs.launcher import Launcher
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

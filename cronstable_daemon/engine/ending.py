@@ -8,13 +8,13 @@ from functools import partial
 from attrs import define
 
 from cronstable.model.job import Job
-from cronstable.model.log_fields import about_run
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.reporting.outbox import Outbox
 from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
 from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.engine.retry.scan.inherited import InheritedRetries
+from cronstable_daemon.model.log_fields import about_run
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

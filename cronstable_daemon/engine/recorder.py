@@ -20,7 +20,6 @@ from cronstable.model.decision import (
     Verdict,
 )
 from cronstable.model.job import Job
-from cronstable.model.log_fields import about_result
 from cronstable.model.printable import escape_line
 from cronstable.model.rows import make_gap_row, make_skipped_row
 from cronstable.model.runs import RunKey, RunRecord
@@ -28,9 +27,10 @@ from cronstable.model.state_words import name_record
 from cronstable.plugin.contract.commands import Pause
 from cronstable_daemon.engine.gate.paused_parents import explain_paused_ancestor
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
-from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.recent_runs import RecentRuns
 from cronstable_daemon.engine.reporting.outbox import Outbox
+from cronstable_daemon.model.log_fields import about_result
 
 DETAILED_SKIPS: Final = RULE_SKIPS | {
     Reason.STARTING_DEADLINE,

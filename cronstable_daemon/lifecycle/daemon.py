@@ -18,11 +18,11 @@ from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
 from cronstable.model.printable import format_count
 from cronstable.plugin.contract.host import HostSnapshot
-from cronstable.system.signals import RELOAD_SIGNALS, STOP_SIGNALS
 from cronstable_daemon.lifecycle.components.components import Components
 from cronstable_daemon.lifecycle.dependencies import Dependencies, Phase
 from cronstable_daemon.lifecycle.features import Feature, SnapshotFields
 from cronstable_daemon.lifecycle.phases import Phases, Step
+from cronstable_daemon.system.signals import RELOAD_SIGNALS, STOP_SIGNALS
 from cronstable_daemon.system_cron.owners import UserJobIndex
 
 RESTORE_TIMEOUT: Seconds = 5.0

@@ -10,11 +10,7 @@ from cronstable.config import LoadResult
 from cronstable.election.manager import MakeElection
 from cronstable.model.clock import Seconds
 from cronstable.plugin.manager import Plugins
-from cronstable.process.process_table import ProcessTable
-from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import Spawner
-from cronstable.process.standard_stream import StandardStream
-from cronstable.system.console import Console
 from cronstable_daemon.engine.reporting.delivery import MakeNotifier
 from cronstable_daemon.engine.state.client import MakeStore
 from cronstable_daemon.lifecycle.host import Seams
@@ -22,6 +18,10 @@ from cronstable_daemon.lifecycle.instance_lock import InstanceLock
 from cronstable_daemon.lifecycle.plugin_imports import PluginImporter
 from cronstable_daemon.lifecycle.refusal_record import RefusalRecord
 from cronstable_daemon.lifecycle.services import MakeService
+from cronstable_daemon.system.console import Console
+from cronstable_daemon.system.process_table import ProcessTable
+from cronstable_daemon.system.reaper import Reaper
+from cronstable_daemon.system.standard_stream import StandardStream
 
 type Phase = Literal["starting", "ready", "reloading", "stopping"]
 
@@ -37,7 +37,7 @@ class Supervisor(Protocol):
 
 
 class Dependencies(Struct, frozen=True, kw_only=True):
-    """The inputs of ``assemble``. ``cli/serve.py`` supplies the real implementations."""
+    """The inputs of ``assemble``. ``start/serve.py`` supplies the real implementations."""
 
     seams: Seams
     plugins: Plugins

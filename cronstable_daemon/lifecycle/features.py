@@ -10,7 +10,7 @@ from cronstable.model.cluster_view import JobDifference
 from cronstable.model.hooks import Lateness
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories, RunLogs
 from cronstable.plugin.contract.commands import Actions
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.lifecycle.phases import Phases
 
 

@@ -9,7 +9,7 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.runs import REPLACED
-from cronstable_daemon.engine.journal.active import ActiveRun, ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRun, ActiveRuns
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.recovery.durable_runs import DurableRuns
 from cronstable_daemon.engine.retry.saved.leaving import RetryLeaving

@@ -20,7 +20,7 @@ from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, 
 from cronstable.system.event_bus import EventBus
 from cronstable.system.node_files import NodeFiles
 from cronstable.system.node_lock import NodeLock
-from cronstable_daemon.engine.journal.recent_output import RecentOutput
+from cronstable_daemon.engine.memory.recent_output import RecentOutput
 
 
 class Seams(Struct, frozen=True):

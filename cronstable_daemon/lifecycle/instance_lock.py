@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from cronstable.config import Config
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import Threads
-from cronstable.system.directory_names import DirectoryNames
-from cronstable.system.machine_names import Holder, MachineNames
 from cronstable_daemon.lifecycle.identity import DaemonNames
+from cronstable_daemon.system.directory_names import DirectoryNames
+from cronstable_daemon.system.machine_names import Holder, MachineNames
 
 LOOKUP_TIMEOUT: Final[Seconds] = 2.0
 LOCK_TIMEOUT: Final[Seconds] = 10.0

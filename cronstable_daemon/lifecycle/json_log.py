@@ -4,8 +4,8 @@ import json
 import logging
 from datetime import UTC, datetime
 
-from cronstable.model.log_fields import ATTRIBUTE, list_run_fields
-from cronstable_daemon.engine.journal.capture import LineBatch
+from cronstable_daemon.engine.memory.capture import LineBatch
+from cronstable_daemon.model.log_fields import ATTRIBUTE, list_run_fields
 
 
 def _format_time(wall: float) -> str:

@@ -16,9 +16,9 @@ from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.observer import Deliveries, Observer, ObserverContext
 from cronstable.plugin.descriptors import ObserverProvider
 from cronstable.plugin.manager import Provided, load_factory
-from cronstable.system.delivery_queue import DeliveryQueue
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.observer import Observers
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.observer import Observers
+from cronstable_daemon.system.delivery_queue import DeliveryQueue
 
 START_TIMEOUT: Seconds = 5.0
 """How long the start waits for observers. A slower one receives events once it is ready."""

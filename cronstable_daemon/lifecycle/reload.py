@@ -9,7 +9,6 @@ from attrs import define
 from msgspec.structs import replace
 
 from cronstable.config import Config, LoadResult, format_findings
-from cronstable.config.watch import FileSnapshot, take_snapshot
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.config_faults import BEGINNINGS, ReloadCause
 from cronstable.model.finding import Severity
@@ -17,6 +16,7 @@ from cronstable.plugin.contract.host import ReloadHealth
 from cronstable.plugin.contract.system import Threads
 from cronstable.plugin.descriptors import Section
 from cronstable_daemon.lifecycle import reload_rules as rules
+from cronstable_daemon.loading.watch import FileSnapshot, take_snapshot
 
 LOAD_DEADLINE: Seconds = 120.0
 STAT_DEADLINE: Seconds = 20.0

@@ -5,11 +5,11 @@ from dataclasses import replace
 from typing import Final
 
 from cronstable.config import Config, LoadResult
-from cronstable.config.watch import FileSnapshot
-from cronstable.cron.edits import find_switch_time, has_new_rules
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
 from cronstable.model.printable import format_names
+from cronstable_daemon.loading.watch import FileSnapshot
+from cronstable_daemon.model.schedule_edits import find_switch_time, has_new_rules
 
 _LOSSES: Final = {
     "cluster": "leave the cluster",

@@ -9,8 +9,8 @@ from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdo
 
 lazy from _typeshed import ReadableBuffer
 
-from cronstable.system.console import Console
 from cronstable_daemon.lifecycle.json_log import format_json_message
+from cronstable_daemon.system.console import Console
 
 
 @contextmanager

@@ -2,7 +2,6 @@
 
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.open_run import Fate
 from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import Outcome
 from cronstable_daemon.engine.claims.client import ClaimLogClient
@@ -14,6 +13,7 @@ from cronstable_daemon.engine.claims.rules.handover import Handover
 from cronstable_daemon.engine.claims.rules.session import SWEEP_INTERVAL, Session
 from cronstable_daemon.engine.claims.rules.types import AppendAnswered, Command, Event, Skip, Spawn
 from cronstable_daemon.engine.claims.writer import ClaimWriter
+from cronstable_daemon.model.open_run import Fate
 from cronstable_daemon.simulator.claim_log_access import SimClaimLog
 from cronstable_daemon.simulator.engine import FiberClock, FiberWakeup, Steps, follow, limit_time
 from cronstable_daemon.simulator.faults import Moment

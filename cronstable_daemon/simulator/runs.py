@@ -6,8 +6,6 @@ from functools import partial
 
 from msgspec import Struct, field
 
-from cronstable.election.rules import gate
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job
@@ -18,7 +16,8 @@ from cronstable_daemon.engine.admission.controller import AdmittingLauncher
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.run_claims import RunClaims
 from cronstable_daemon.engine.gate.gate import CHECKS, make_final
-from cronstable_daemon.engine.journal.deferred_ends import DeferredEnds
+from cronstable_daemon.engine.gate.rules import cluster as gate
+from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
 from cronstable_daemon.engine.occurrences.due import BACKWARD_LIMIT, DueOccurrence, DueQueue, Missed
 from cronstable_daemon.engine.retry.reservations import Reservations
 from cronstable_daemon.engine.retry.rules import sequence as retry
@@ -32,6 +31,7 @@ from cronstable_daemon.engine.runs.rules.overlap import (
     SkipOverlap,
     decide_overlap,
 )
+from cronstable_daemon.model.attempt import Attempt, Cause
 from cronstable_daemon.simulator.admission import SimAdmissionContext, SimAdmissions
 from cronstable_daemon.simulator.checker import Checker
 from cronstable_daemon.simulator.engine import FiberClock, Signal, Sleep, Steps, pause

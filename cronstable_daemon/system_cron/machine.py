@@ -21,8 +21,8 @@ from cronstable.config.validation.accounts import find_account
 from cronstable.config.zones import LOCALTIME, find_zone, list_zone_files
 from cronstable.model.job import Job
 from cronstable.process.clean_environment import STANDARD_PATH
-from cronstable.system.import_record import ImportRecord
 from cronstable.system.text_files import read_leniently
+from cronstable_daemon.system.import_record import ImportRecord
 from cronstable_daemon.system_cron import crons
 from cronstable_daemon.system_cron.crons import Cron, Setup
 from cronstable_daemon.system_cron.marks import decode_lines

@@ -14,7 +14,7 @@ def in_the_checkout(repo, monkeypatch):
     ("file", "folders"),
     [
         ("cronstable_daemon/engine/missed/rules/missed.py", "scenarios/missed unit/engine/missed"),
-        ("cronstable_daemon/engine/journal/active.py", "scenarios/stories unit/engine/journal"),
+        ("cronstable_daemon/engine/memory/active.py", "scenarios/stories unit/engine/memory"),
         ("cronstable_daemon/features/repairs/confirmer.py", "scenarios/audit scenarios/repairs unit/features/repairs"),
         ("cronstable_daemon/engine/missed/README.md", "architecture/test_docs.py architecture/test_links.py"),
         ("cronstable/api.py", "architecture/test_public_surface.py architecture/test_released_surfaces.py"),

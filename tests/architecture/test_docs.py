@@ -28,7 +28,7 @@ from cronstable_daemon.builtin.web.server.auth import AccessControl
 from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
 from cronstable_daemon.builtin.web.settings import WebSettings
 from cronstable_daemon.engine.occurrences.ids import build_occurrence_env
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.refusal_codes import Code
 
 REPO = Path(__file__).parents[2]
 DOCS = REPO / "docs"

@@ -108,9 +108,30 @@ def test_only_the_claims_package_and_the_simulator_reach_into_the_claim_log(host
     assert found == []
 
 
-def test_there_is_no_import_cycle_even_in_functions_or_type_checking_blocks(plugin_sources):
+@pytest.fixture(scope="module")
+def graph(plugin_sources):
     plugins = {path.parts[3] for path in plugin_sources}
-    graph = grimp.build_graph("cronstable", "cronstable_daemon", *plugins, cache_dir=None)
+    return grimp.build_graph("cronstable", "cronstable_daemon", *plugins, cache_dir=None)
+
+
+PUBLIC = ("__main__", "api", "builtin", "cluster", "leadership", "testing")
+SCRIPTS = {"cronstable.process.drain_helper", "cronstable.process.exec_helper"}
+"""The host's spawner starts these by their paths."""
+
+
+def test_the_host_has_only_what_a_plugin_or_the_public_api_reaches(graph):
+    host = graph.find_descendants("cronstable")
+    waiting = {module for module in host if module.split(".")[1] in PUBLIC}
+    reached = set()
+    while waiting:
+        module = waiting.pop()
+        reached.add(module)
+        package = module.rpartition(".")[0]
+        waiting |= {package, *graph.find_modules_directly_imported_by(module)} & host - reached
+    assert host - reached == SCRIPTS, "move what only the daemon uses to cronstable_daemon"
+
+
+def test_there_is_no_import_cycle_even_in_functions_or_type_checking_blocks(graph):
     imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
     order = list(graphlib.TopologicalSorter(imports).static_order())  # raises CycleError with the cycle
     assert order.index("cronstable.model.job") < order.index("cronstable_daemon.assembly")

@@ -9,8 +9,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from playwright.sync_api import expect
 
-from cronstable_daemon.builtin.answers.node import WhoamiJson
 from cronstable_daemon.cli.remote.client import NodeError, create_client
+from cronstable_daemon.http_api.node import WhoamiJson
 from tests.browser.conftest import confirm
 
 

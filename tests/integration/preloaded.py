@@ -9,7 +9,7 @@ from cronstable.plugin.manager import load_plugins
 MODULES = (
     "anyio._backends._asyncio",
     "cronstable_daemon.cli.main",
-    "cronstable_daemon.cli.serve",
+    "cronstable_daemon.start.serve",
     "cronstable_daemon.cli.subcommand",
     "cronstable_daemon.cli.trial.command",
     "cronstable_daemon.builtin.web.service",

@@ -111,7 +111,7 @@ def test_a_bad_option_is_json(daemon):
 
 NOISY_CRASH = """
 import threading, warnings
-from cronstable_daemon.cli import serve
+from cronstable_daemon.start import serve
 
 def assemble(*arguments):
     print("a library prints")

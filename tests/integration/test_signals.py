@@ -16,7 +16,7 @@ HANGING_IMPORT = """
 import sys, threading
 
 def hang(event, arguments):
-    if event == "import" and arguments[0] == "cronstable_daemon.cli.serve":
+    if event == "import" and arguments[0] == "cronstable_daemon.start.serve":
         print("importing", flush=True)
         while True:
             threading.Event().wait(0.05)

@@ -17,9 +17,9 @@ from pathlib import Path
 import httpx
 import pytest
 
-from cronstable_daemon.builtin.answers.summary import SummaryJson
 from cronstable_daemon.cli.remote.client import build_job_path, create_client
 from cronstable_daemon.cli.remote.run import run_command
+from cronstable_daemon.http_api.summary import SummaryJson
 from tests.integration.daemon import wait_until
 from tests.live.fleet import get
 from tests.live.mesh import Certificates, Mesh

@@ -22,7 +22,7 @@ from cronstable.model.runs import identify_row
 from cronstable.plugin.manager import Provided
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.memory import MemoryLeaseStore, Point
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.state.rules.records import decode_run
 from tests.calendars import add_ranges
 from tests.daemons import DUE, Fleet, Node, get_plugins

@@ -9,7 +9,7 @@ from typing import Final
 from cronstable.config.jobs import JobCollector
 from cronstable.config.problems import MachineProblem
 from cronstable.config.zones import find_local_zone, find_unknown_tz, list_offsets
-from cronstable.cron.calendar import Calendar
+from cronstable.cron.compiled import CompiledLine
 from cronstable.cron.expression import Schedule
 from cronstable.model.finding import Severity
 from cronstable.model.job import Job
@@ -52,7 +52,7 @@ def differs_in_zone(schedule: Schedule, offsets: Collection[int]) -> bool:
     if schedule.terms:
         return not _ELAPSED_TIME.fullmatch(schedule.resolved)
     line = schedule.calendar
-    is_hourly = Calendar(1, 1, line.hours, line.months, line.years, line.days) == _parse_hourly()
+    is_hourly = CompiledLine(1, 1, line.hours, line.months, line.years, line.days) == _parse_hourly()
     if not is_hourly:
         return True
     # A schedule that runs in every hour differs only if an offset moves its minutes, as that of India does.
@@ -65,6 +65,6 @@ def differs_in_zone(schedule: Schedule, offsets: Collection[int]) -> bool:
 
 
 @cache
-def _parse_hourly() -> Calendar:
+def _parse_hourly() -> CompiledLine:
     """Parse on first use. Parsing imports croniter, which a command that reads no job does not need."""
     return Schedule.parse("0 * * * *", job_name="", zone=UTC).calendar

@@ -3,7 +3,7 @@
 from functools import lru_cache
 from typing import Final
 
-from cronstable.cron.calendar import Calendar
+from cronstable.cron.compiled import CompiledLine
 from cronstable.cron.expression import Schedule
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import JobOptions
@@ -71,7 +71,7 @@ def _count_fitting(interval: int, count: int, initial: float, multiplier: float,
     return fits
 
 
-def _find_lower_bound(times: Calendar | Schedule) -> int:
+def _find_lower_bound(times: CompiledLine | Schedule) -> int:
     """Return a time that no interval is shorter than. It spares most jobs the search for occurrences."""
     if isinstance(times, Schedule):
         return 1
@@ -82,7 +82,7 @@ def _find_lower_bound(times: Calendar | Schedule) -> int:
 
 
 @lru_cache(maxsize=8192)
-def _find_interval(times: Calendar | Schedule) -> int | None:
+def _find_interval(times: CompiledLine | Schedule) -> int | None:
     """Return the median time between two occurrences, or None if there are fewer than two."""
     intervals: list[int] = []
     find_next = times.next_after if isinstance(times, Schedule) else times.next_wall

@@ -14,7 +14,7 @@ from cronstable.plugin.manager import load_plugins
 from cronstable.system.text_files import MAX_CONFIG_BYTES
 from cronstable_daemon.cli.crontab_import.report import Reporter
 from cronstable_daemon.cli.crontab_import.yaml_text import Defaults, measure_own_variables
-from cronstable_daemon.cli.loading import load_now
+from cronstable_daemon.loading.loaders import load_now
 from cronstable_daemon.system_cron.jobs import Conversion
 from cronstable_daemon.system_cron.reasons import Doubt, Reason
 

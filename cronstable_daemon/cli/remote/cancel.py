@@ -3,10 +3,10 @@
 import click
 
 from cronstable.model.printable import format_count
-from cronstable_daemon.builtin.answers.actions import CancelledJson, CancelledOnNodeJson
 from cronstable_daemon.cli.remote.client import NodeClient, build_job_path, to_rows
 from cronstable_daemon.cli.remote.node_options import EPILOG, JOB, node_options, reason_option
 from cronstable_daemon.cli.terminal import sanitize, show_json
+from cronstable_daemon.http_api.actions import CancelledJson, CancelledOnNodeJson
 
 
 @click.command("cancel", epilog=EPILOG)

@@ -20,11 +20,11 @@ from cronstable.model.job import Json
 from cronstable.system.keepalive import list_keepalive_options
 from cronstable.system.text_files import read_leniently
 from cronstable.system.tls.trust import UNKNOWN_ISSUER, describe_cas, load_system_cas
-from cronstable_daemon.builtin.answers.common import Answer, ErrorJson
-from cronstable_daemon.builtin.answers.runs import RunRowJson, RunsJson
 from cronstable_daemon.cli.remote.refusals import is_about_node, read_job, read_refusal, word_refusal
-lazy from cronstable_daemon.builtin.answers.events import LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
-lazy from cronstable_daemon.builtin.answers.logs import LogLineJson
+from cronstable_daemon.http_api.common import Answer, ErrorJson
+from cronstable_daemon.http_api.runs import RunRowJson, RunsJson
+lazy from cronstable_daemon.http_api.events import LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
+lazy from cronstable_daemon.http_api.logs import LogLineJson
 
 NODE_TIMEOUT: Final[Seconds] = 10.0
 """Socket timeout of a query, in seconds."""

@@ -11,8 +11,6 @@ import click
 from cronstable.cron.lengths import parse_seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_daemon.builtin.answers.actions import ChangeJson, DrainedJson, PausedJson
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.registry import FAILED, OK
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_daemon.cli.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
@@ -23,6 +21,8 @@ from cronstable_daemon.cli.remote.selection import Selection
 from cronstable_daemon.cli.remote.time_of_day import choose_shown_zone, find_next, get_job_zone, parse_time_of_day
 from cronstable_daemon.cli.schedule_tools import read_clock, read_iso
 from cronstable_daemon.cli.terminal import convert_times, format_time, is_terminal, sanitize, show_json
+from cronstable_daemon.http_api.actions import ChangeJson, DrainedJson, PausedJson
+from cronstable_daemon.http_api.jobs import JobJson
 
 MAX_OTHER_ANSWERS: Final = 150
 """How often in a row another node may answer while ``--wait`` looks for the drained one behind a load balancer."""

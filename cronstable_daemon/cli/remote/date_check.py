@@ -9,12 +9,12 @@ from typing import Final
 
 import click
 
-from cronstable_daemon.builtin.answers.common import ZonedJson
 from cronstable_daemon.cli.remote.client import NodeClient
 from cronstable_daemon.cli.remote.repair.backfill_account import Account
 from cronstable_daemon.cli.remote.start_options import choose_occurrence, list_occurrences
 from cronstable_daemon.cli.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
 from cronstable_daemon.cli.terminal import format_iso_time, sanitize
+from cronstable_daemon.http_api.common import ZonedJson
 
 MAX_SHIFT: Final = 26 * 3600
 """The largest difference between two time zones, in seconds."""

@@ -17,8 +17,6 @@ from cronstable.model.job import Job, Json, is_every_node
 from cronstable.model.job_edits import WORK_KEYS
 from cronstable.model.policies import read_retry_policy
 from cronstable.model.printable import format_count
-from cronstable_daemon.builtin.answers.audit import AuditJson
-from cronstable_daemon.builtin.answers.jobs import DefinitionJson, DefinitionsJson, JobJson
 from cronstable_daemon.builtin.web.limits.job_limit import JobLimit
 from cronstable_daemon.cli.remote.client import NodeClient, to_object, to_rows
 from cronstable_daemon.cli.remote.diff_moves import MAX_NAMES_ASKED, DiffWarning, list_moves
@@ -34,6 +32,8 @@ from cronstable_daemon.cli.remote.history.period import DAY, Query, fetch_period
 from cronstable_daemon.cli.remote.node_options import EPILOG, node_options
 from cronstable_daemon.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable_daemon.cli.terminal import is_terminal, sanitize, show_json
+from cronstable_daemon.http_api.audit import AuditJson
+from cronstable_daemon.http_api.jobs import DefinitionJson, DefinitionsJson, JobJson
 lazy from cronstable.config import Config
 lazy from cronstable.config.model import Gap
 lazy from cronstable_daemon.cli.remote.source_locations import KeyLocator

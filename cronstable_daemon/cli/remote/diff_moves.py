@@ -1,4 +1,4 @@
-"""Warns in ``diff`` of a moved schedule. The rule is in ``cronstable/model/schedule_moves.py``."""
+"""Warns in ``diff`` of a moved schedule. The rule is in ``cronstable_daemon/model/schedule_moves.py``."""
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
@@ -6,17 +6,25 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.model.decoding import decode_as
 from cronstable.model.job_edits import list_counted, list_repairing
-from cronstable.model.move_advice import Advice, MoveAdvisor
-from cronstable.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, Stop, format_utc, sort_checked
-from cronstable_daemon.builtin.answers.audit import AuditJobJson, AuditJson
-from cronstable_daemon.builtin.answers.jobs import DefinitionJson, DefinitionsJson, JobJson, PauseStateJson
 from cronstable_daemon.cli.remote.client import NodeClient, build_job_path, to_object, to_rows
 from cronstable_daemon.cli.remote.diff_renames import read_old_schedule, to_mapping
 from cronstable_daemon.cli.remote.history.period import Query, fetch_period
 from cronstable_daemon.cli.remote.start_options import read_node_time, read_time
 from cronstable_daemon.cli.terminal import convert_times
+from cronstable_daemon.http_api.audit import AuditJobJson, AuditJson
+from cronstable_daemon.http_api.jobs import DefinitionJson, DefinitionsJson, JobJson, PauseStateJson
+from cronstable_daemon.model.decoding import decode_as
+from cronstable_daemon.model.move_advice import Advice, MoveAdvisor
+from cronstable_daemon.model.schedule_moves import (
+    MAX_PAST,
+    PAST_SECONDS,
+    Move,
+    PastOccurrence,
+    Stop,
+    format_utc,
+    sort_checked,
+)
 lazy from cronstable.config import Config
 
 MAX_NAMES_ASKED: Final = 20

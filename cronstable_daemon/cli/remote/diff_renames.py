@@ -19,8 +19,8 @@ from cronstable.model.definition import definitions, seal
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.job_edits import WORK_KEYS, Work, find_renames, pair_by_work, reads_name
-from cronstable_daemon.builtin.answers.jobs import DefinitionJson
 from cronstable_daemon.cli.remote.client import to_object
+from cronstable_daemon.http_api.jobs import DefinitionJson
 
 _LINE_OPTIONS: Final = JobOptions(from_crontab=True)
 

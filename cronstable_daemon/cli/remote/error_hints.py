@@ -11,13 +11,13 @@ from functools import partial
 
 import click
 
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.job_names import suggest_job
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, UnknownJobs, build_job_path
 from cronstable_daemon.cli.remote.refusals import word_refusal
 from cronstable_daemon.cli.remote.time_of_day import find_zone
 from cronstable_daemon.cli.terminal import convert_times, is_terminal
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.jobs import JobJson
+from cronstable_daemon.http_api.refusal_codes import Code
 
 
 @contextmanager

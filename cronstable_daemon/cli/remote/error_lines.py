@@ -7,8 +7,8 @@ from urllib.parse import urlencode
 from cronstable.model.clock import Seconds
 from cronstable.model.printable import strip_controls
 from cronstable.system.clock import read_monotonic
-from cronstable_daemon.builtin.answers.logs import LogPageJson
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError, build_job_path
+from cronstable_daemon.http_api.logs import LogPageJson
 
 TOTAL_TIMEOUT: Final[Seconds] = 3.0
 """The time for all lines of one command. An error line is an extra, so it must not hold up the answer."""

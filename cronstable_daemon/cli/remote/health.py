@@ -8,12 +8,12 @@ import click
 
 from cronstable.model.clock import Seconds
 from cronstable.system.clock import SystemClock
-from cronstable_daemon.builtin.answers.node import HealthJson
-from cronstable_daemon.builtin.answers.summary import SummaryJson
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
 from cronstable_daemon.cli.remote.node_options import EPILOG, node_options
 from cronstable_daemon.cli.schedule_tools import Length
 from cronstable_daemon.cli.terminal import sanitize
+from cronstable_daemon.http_api.node import HealthJson
+from cronstable_daemon.http_api.summary import SummaryJson
 
 POLL_INTERVAL: Final[Seconds] = 0.2
 _CAUSES: Final = (

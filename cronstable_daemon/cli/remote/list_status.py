@@ -13,10 +13,6 @@ lazy from rich.text import Text
 
 from cronstable.model.printable import format_span
 from cronstable.model.state_words import State, name_json_row, name_state, rank_state
-from cronstable_daemon.builtin.answers.job_state import TROUBLE, JobPart, count_doubtful, select_node
-from cronstable_daemon.builtin.answers.jobs import JobJson, PauseStateJson
-from cronstable_daemon.builtin.answers.runs import RunJson
-from cronstable_daemon.builtin.answers.summary import SummaryJson
 from cronstable_daemon.cli.remote.client import NodeClient, UnknownJobs, to_object, to_rows
 from cronstable_daemon.cli.remote.error_hints import warn_of_typos
 from cronstable_daemon.cli.remote.error_lines import fetch_error_lines
@@ -58,6 +54,10 @@ from cronstable_daemon.cli.terminal import (
     show_json,
     show_table,
 )
+from cronstable_daemon.http_api.job_state import TROUBLE, JobPart, count_doubtful, select_node
+from cronstable_daemon.http_api.jobs import JobJson, PauseStateJson
+from cronstable_daemon.http_api.runs import RunJson
+from cronstable_daemon.http_api.summary import SummaryJson
 
 _STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
 """The columns of ``status`` that move below their row first on a narrow terminal."""

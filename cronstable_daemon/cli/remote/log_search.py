@@ -9,12 +9,12 @@ from msgspec import Struct, field
 
 from cronstable.model.clock import Seconds
 from cronstable.model.printable import format_count, format_names
-from cronstable_daemon.builtin.answers.logs import LogMatchJson, LogPageJson, LogSearchJson
 from cronstable_daemon.cli.remote.client import NodeClient, build_job_path, to_rows
 from cronstable_daemon.cli.remote.log_writer import LineWriter
 from cronstable_daemon.cli.remote.node_options import build_query
 from cronstable_daemon.cli.remote.run_ids import require_run
 from cronstable_daemon.cli.terminal import format_table_time, sanitize, sanitize_output
+from cronstable_daemon.http_api.logs import LogMatchJson, LogPageJson, LogSearchJson
 
 FOUND: Final = 0
 NOT_FOUND: Final = 1

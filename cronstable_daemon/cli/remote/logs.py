@@ -13,11 +13,6 @@ from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
 from cronstable.model.state_words import name_json_row
-from cronstable_daemon.builtin.answers.events import LogStartJson
-from cronstable_daemon.builtin.answers.jobs import JobJson
-from cronstable_daemon.builtin.answers.logs import LineTextJson, LogPageJson
-from cronstable_daemon.builtin.answers.runs import ActiveRunJson, RunRowJson
-from cronstable_daemon.builtin.answers.summary import SummaryJson
 from cronstable_daemon.cli.registry import FAILED
 from cronstable_daemon.cli.remote.client import (
     ErrorResponse,
@@ -38,7 +33,12 @@ from cronstable_daemon.cli.remote.run_ids import expand_run_id, require_run
 from cronstable_daemon.cli.remote.time_of_day import find_zone
 from cronstable_daemon.cli.remote.waiting import AnyRun
 from cronstable_daemon.cli.terminal import format_table_time, format_time, is_terminal, parse_time, sanitize_output
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.events import LogStartJson
+from cronstable_daemon.http_api.jobs import JobJson
+from cronstable_daemon.http_api.logs import LineTextJson, LogPageJson
+from cronstable_daemon.http_api.refusal_codes import Code
+from cronstable_daemon.http_api.runs import ActiveRunJson, RunRowJson
+from cronstable_daemon.http_api.summary import SummaryJson
 
 IDLE_TIMEOUT: Final[Seconds] = 1.0
 """Seconds without a new line after which ``logs`` without ``-f`` stops reading an active run."""

@@ -6,13 +6,13 @@ from typing import Final
 import click
 
 from cronstable.model.job import Json
-from cronstable_daemon.builtin.answers.actions import MutedJson
-from cronstable_daemon.builtin.answers.requests import MAX_PAUSE_SECONDS
 from cronstable_daemon.cli.remote import control
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, to_object
 from cronstable_daemon.cli.remote.node_options import EPILOG, node_options, reason_option, tag_option
 from cronstable_daemon.cli.terminal import format_time
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.actions import MutedJson
+from cronstable_daemon.http_api.refusal_codes import Code
+from cronstable_daemon.http_api.requests import MAX_PAUSE_SECONDS
 
 _BAD_LENGTH: Final = (
     f"a mute must end within the next {MAX_PAUSE_SECONDS // 86_400}d; for longer, set `alert: {{enabled: false}}`"

@@ -13,9 +13,6 @@ import click
 from click.shell_completion import CompletionItem
 
 from cronstable.model.job import Json
-from cronstable_daemon.builtin.answers.jobs import JobJson
-from cronstable_daemon.builtin.answers.node import WhoamiJson
-from cronstable_daemon.builtin.answers.user_socket import USER_SOCKET
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
 from cronstable_daemon.cli.remote.client import (
     ErrorResponse,
@@ -28,7 +25,10 @@ from cronstable_daemon.cli.remote.client import (
 )
 from cronstable_daemon.cli.remote.error_hints import add_hints
 from cronstable_daemon.cli.required_config import require_config
-lazy from cronstable_daemon.cli.loading import create_loader, load_plugins_and_warn, load_section
+from cronstable_daemon.http_api.jobs import JobJson
+from cronstable_daemon.http_api.node import WhoamiJson
+from cronstable_daemon.http_api.user_socket import USER_SOCKET
+lazy from cronstable_daemon.loading.loaders import create_loader, load_plugins_and_warn, load_section
 
 URL_VARIABLE: Final = "CRONSTABLE_URL"
 TOKEN_VARIABLE: Final = "CRONSTABLE_TOKEN"

@@ -7,10 +7,10 @@ from typing import IO, Final, Literal
 
 import click
 
-from cronstable_daemon.builtin.answers.actions import StartedJson
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeError
 from cronstable_daemon.cli.remote.refusals import word_refusal
 from cronstable_daemon.cli.terminal import convert_times, sanitize
+from cronstable_daemon.http_api.actions import StartedJson
 
 _QUERIES: Final[Mapping[Literal["overlaps", "repeats"], str]] = {"overlaps": "onOverlap", "repeats": "onRepeat"}
 """The query parameter that causes each kind of refusal, by the field that marks it."""

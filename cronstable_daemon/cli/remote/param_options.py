@@ -12,9 +12,9 @@ from cronstable.config.validation.params import InvalidParams, accept_values
 from cronstable.model.job import JobOptions, Json
 from cronstable.model.runs import Params
 from cronstable.system.text_files import MAX_SMALL_FILE_BYTES, read_secret_file, read_stream
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.remote.client import NodeError, to_rows
 from cronstable_daemon.cli.terminal import sanitize
+from cronstable_daemon.http_api.jobs import JobJson
 
 SOURCES: Final = "file:PATH, env:VARIABLE, stdin or prompt"
 

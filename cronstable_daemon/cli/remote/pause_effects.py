@@ -6,15 +6,15 @@ from typing import Final
 
 from cronstable.model.policies import OnMissed
 from cronstable.model.printable import format_count, format_names
-from cronstable_daemon.builtin.answers.actions import ChangeJson, PausedJson
-from cronstable_daemon.builtin.answers.jobs import DefinitionsJson, JobJson, PauseStateJson
-from cronstable_daemon.builtin.answers.schedules import PreviewJson
 from cronstable_daemon.cli.remote.client import NodeClient, build_job_path, to_object, to_rows
 from cronstable_daemon.cli.remote.node_options import build_query
 from cronstable_daemon.cli.remote.selection import Selection
 from cronstable_daemon.cli.remote.start_options import read_time
 from cronstable_daemon.cli.remote.time_of_day import choose_shown_zone, find_zone
 from cronstable_daemon.cli.terminal import format_iso_time, format_time
+from cronstable_daemon.http_api.actions import ChangeJson, PausedJson
+from cronstable_daemon.http_api.jobs import DefinitionsJson, JobJson, PauseStateJson
+from cronstable_daemon.http_api.schedules import PreviewJson
 
 MAX_JOBS_NAMED: Final = 20
 MAX_JOBS_ASKED: Final = 3

@@ -6,13 +6,6 @@ from urllib.parse import urlencode
 import click
 
 from cronstable.model.printable import format_count
-from cronstable_daemon.builtin.answers.schedules import (
-    BusyMinuteJson,
-    DuplicateGroupJson,
-    DuplicatesJson,
-    PressureJson,
-    SuggestionsJson,
-)
 from cronstable_daemon.cli.remote.client import NodeClient, build_job_path, to_rows
 from cronstable_daemon.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable_daemon.cli.terminal import (
@@ -25,6 +18,13 @@ from cronstable_daemon.cli.terminal import (
     sanitize,
     show_json,
     show_table,
+)
+from cronstable_daemon.http_api.schedules import (
+    BusyMinuteJson,
+    DuplicateGroupJson,
+    DuplicatesJson,
+    PressureJson,
+    SuggestionsJson,
 )
 
 

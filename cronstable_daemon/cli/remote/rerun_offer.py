@@ -7,9 +7,6 @@ import click
 
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_daemon.builtin.answers.actions import RerunsJson
-from cronstable_daemon.builtin.answers.audit import AuditSeriesJson, RepairJson
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, build_job_path, to_object, to_rows
 from cronstable_daemon.cli.remote.overlap import Declined
 from cronstable_daemon.cli.remote.repair.rerun import RerunOptions, rerun_one
@@ -17,6 +14,9 @@ from cronstable_daemon.cli.remote.repair.rerun_list import rerun_listed
 from cronstable_daemon.cli.remote.selection import Selection
 from cronstable_daemon.cli.remote.time_of_day import choose_shown_zone, parse_moment
 from cronstable_daemon.cli.terminal import convert_times, format_time, sanitize
+from cronstable_daemon.http_api.actions import RerunsJson
+from cronstable_daemon.http_api.audit import AuditSeriesJson, RepairJson
+from cronstable_daemon.http_api.jobs import JobJson
 
 
 def offer_rerun(node: NodeClient, job: str, entry: JobJson, *, wait: bool, as_json: bool) -> int | None:

@@ -10,10 +10,6 @@ import click
 from cronstable.model.decision import Reason
 from cronstable.model.job import Json
 from cronstable.system.clock import SystemIds
-from cronstable_daemon.builtin.answers.actions import RerunsJson, StartedJson
-from cronstable_daemon.builtin.answers.common import Answer
-from cronstable_daemon.builtin.answers.jobs import JobJson
-from cronstable_daemon.builtin.answers.runs import RunRowJson, RunsJson
 from cronstable_daemon.cli.registry import FAILED, OK
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_daemon.cli.remote.node_options import EPILOG, JOB, build_query, node_options, reason_option
@@ -27,6 +23,10 @@ from cronstable_daemon.cli.remote.time_of_day import TimeArgument, choose_shown_
 from cronstable_daemon.cli.remote.waiting import format_result
 from cronstable_daemon.cli.schedule_tools import format_rfc3339
 from cronstable_daemon.cli.terminal import format_time, show_json
+from cronstable_daemon.http_api.actions import RerunsJson, StartedJson
+from cronstable_daemon.http_api.common import Answer
+from cronstable_daemon.http_api.jobs import JobJson
+from cronstable_daemon.http_api.runs import RunRowJson, RunsJson
 
 POLLS_PER_CHECK: Final = 5
 """How often ``--wait`` reads the history between two checks that the run still exists."""

@@ -3,10 +3,10 @@
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from cronstable.system.bounded_dict import BoundedDict
-from cronstable_daemon.builtin.answers.runs import ActiveRunJson, RunRowJson
 from cronstable_daemon.cli.remote.start_options import read_time
 from cronstable_daemon.cli.terminal import format_time
+from cronstable_daemon.http_api.runs import ActiveRunJson, RunRowJson
+from cronstable_daemon.system.bounded_dict import BoundedDict
 
 USUAL_ROWS: Final = 20
 MAX_ROWS: Final = 1_000

@@ -2,11 +2,11 @@
 
 from typing import Final
 
-from cronstable_daemon.builtin.answers.audit import AuditSeriesJson
-from cronstable_daemon.builtin.answers.jobs import JobJson
-from cronstable_daemon.builtin.answers.runs import ActiveRunJson, DecisionJson, DecisionsJson, RunRowJson
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_daemon.cli.terminal import sanitize
+from cronstable_daemon.http_api.audit import AuditSeriesJson
+from cronstable_daemon.http_api.jobs import JobJson
+from cronstable_daemon.http_api.runs import ActiveRunJson, DecisionJson, DecisionsJson, RunRowJson
 
 FULL_LENGTH: Final = 16
 MAX_SHOWN: Final = 10

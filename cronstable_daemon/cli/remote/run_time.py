@@ -7,7 +7,6 @@ import click
 from cronstable.model.account import MEMBER_LEFT, NO_HISTORY
 from cronstable.model.runs import INTERRUPTED
 from cronstable.system.clock import SystemClock
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.remote.client import NodeClient, to_object
 from cronstable_daemon.cli.remote.date_check import resolve_moment
 from cronstable_daemon.cli.remote.overlap import Declined
@@ -16,6 +15,7 @@ from cronstable_daemon.cli.remote.start_options import read_node_time
 from cronstable_daemon.cli.remote.time_of_day import TimeArgument, choose_shown_zone
 from cronstable_daemon.cli.remote.why_not_due import fetch_not_due_reason, format_not_due
 from cronstable_daemon.cli.terminal import convert_times, format_time, sanitize
+from cronstable_daemon.http_api.jobs import JobJson
 
 
 def choose_run_time(

@@ -5,9 +5,9 @@ from fnmatch import fnmatchcase
 
 from msgspec import Struct
 
-from cronstable_daemon.builtin.answers.job_tags import NoMatchError, select_tagged
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.remote.client import UnknownJobs
+from cronstable_daemon.http_api.job_tags import NoMatchError, select_tagged
+from cronstable_daemon.http_api.jobs import JobJson
 
 
 class Selection(Struct, frozen=True):

@@ -6,13 +6,13 @@ from typing import Final
 
 import click
 
-from cronstable_daemon.builtin.answers.schedules import PreviewJson
-from cronstable_daemon.builtin.answers.summary import SummaryJson
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError, to_rows
 from cronstable_daemon.cli.remote.node_options import build_query
 from cronstable_daemon.cli.remote.time_of_day import TimeArgument
 from cronstable_daemon.cli.schedule_tools import format_rfc3339
 from cronstable_daemon.cli.terminal import format_iso_time, parse_time
+from cronstable_daemon.http_api.schedules import PreviewJson
+from cronstable_daemon.http_api.summary import SummaryJson
 
 PAGE: Final = 1000
 """The most occurrences that a node lists in one answer."""

@@ -8,9 +8,6 @@ from typing import Final
 import click
 
 from cronstable.model.state_words import State, name_json_row, name_state, rank_state
-from cronstable_daemon.builtin.answers.job_state import BAD_STATES
-from cronstable_daemon.builtin.answers.jobs import JobJson
-from cronstable_daemon.builtin.answers.runs import RunJson
 from cronstable_daemon.cli.remote.client import to_object, to_rows
 from cronstable_daemon.cli.remote.time_of_day import choose_shown_zone
 from cronstable_daemon.cli.terminal import (
@@ -25,6 +22,9 @@ from cronstable_daemon.cli.terminal import (
     sanitize,
     show_table,
 )
+from cronstable_daemon.http_api.job_state import BAD_STATES
+from cronstable_daemon.http_api.jobs import JobJson
+from cronstable_daemon.http_api.runs import RunJson
 
 _COLOURS: Final[dict[str, str]] = {
     **dict.fromkeys(map(name_state, BAD_STATES), BAD),

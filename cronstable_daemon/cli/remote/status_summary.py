@@ -6,10 +6,6 @@ from datetime import UTC
 
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State
-from cronstable_daemon.builtin.answers.job_state import BAD_STATES
-from cronstable_daemon.builtin.answers.jobs import JobJson
-from cronstable_daemon.builtin.answers.summary import ClusterSummaryJson, SummaryJson, TroubleJson
-from cronstable_daemon.builtin.answers.troubles import LEADER, NODES, format_nodes
 from cronstable_daemon.cli.remote.client import to_object, to_rows
 from cronstable_daemon.cli.remote.state_table import format_sums, name_job
 from cronstable_daemon.cli.remote.waiting import (
@@ -23,6 +19,10 @@ from cronstable_daemon.cli.terminal import (
     convert_times,
     sanitize,
 )
+from cronstable_daemon.http_api.job_state import BAD_STATES
+from cronstable_daemon.http_api.jobs import JobJson
+from cronstable_daemon.http_api.summary import ClusterSummaryJson, SummaryJson, TroubleJson
+from cronstable_daemon.http_api.troubles import LEADER, NODES, format_nodes
 
 
 def _count_jobs(summary: SummaryJson, entries: Sequence[JobJson]) -> str:

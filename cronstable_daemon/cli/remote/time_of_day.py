@@ -9,11 +9,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.cron.clock_changes import UTC_NAMES
-from cronstable_daemon.builtin.answers.common import ZonedJson
 from cronstable_daemon.cli.remote.client import NodeError
 from cronstable_daemon.cli.remote.why_not_due import is_in_dst_gap
 from cronstable_daemon.cli.schedule_tools import read_iso
 from cronstable_daemon.cli.terminal import format_iso_time, format_time, is_terminal
+from cronstable_daemon.http_api.common import ZonedJson
 
 
 class TimeArgument(Struct, frozen=True):

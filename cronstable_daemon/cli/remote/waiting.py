@@ -9,12 +9,12 @@ from cronstable.model.job import Json
 from cronstable.model.printable import format_span
 from cronstable.model.runs import explain_failure, find_signal
 from cronstable.model.state_words import State, name_json_row
-from cronstable_daemon.builtin.answers.jobs import JobJson, WaitingAttemptJson
-from cronstable_daemon.builtin.answers.runs import ActiveRunJson, RunJson, RunRowJson
-from cronstable_daemon.builtin.answers.summary import PoolUseJson
 from cronstable_daemon.cli.remote.client import to_object
 from cronstable_daemon.cli.remote.time_of_day import choose_shown_zone
 from cronstable_daemon.cli.terminal import format_duration, format_time, is_terminal, parse_time, sanitize
+from cronstable_daemon.http_api.jobs import JobJson, WaitingAttemptJson
+from cronstable_daemon.http_api.runs import ActiveRunJson, RunJson, RunRowJson
+from cronstable_daemon.http_api.summary import PoolUseJson
 
 ON_TIME: Final = 60
 """The most seconds after its scheduled time at which a row still needs only one of its two times."""

@@ -8,8 +8,6 @@ import click
 
 from cronstable.model.decision import Reason
 from cronstable.model.state_words import name_row
-from cronstable_daemon.builtin.answers.schedules import WhyJson
-from cronstable_daemon.builtin.answers.summary import ConditionJson, SummaryJson
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, to_object
 from cronstable_daemon.cli.remote.date_check import explain_other_date
 from cronstable_daemon.cli.remote.error_hints import fetch_suggestion
@@ -43,6 +41,8 @@ from cronstable_daemon.cli.remote.why_text import (
 from cronstable_daemon.cli.remote.why_verdict import Verdict
 from cronstable_daemon.cli.schedule_tools import read_clock
 from cronstable_daemon.cli.terminal import convert_times, sanitize, show_json
+from cronstable_daemon.http_api.schedules import WhyJson
+from cronstable_daemon.http_api.summary import ConditionJson, SummaryJson
 
 
 @click.command("why")

@@ -6,11 +6,11 @@ from typing import Final, NotRequired
 
 from cronstable.model.decision import SILENT_SKIPS, Reason, is_missed
 from cronstable.model.job import Json
-from cronstable_daemon.builtin.answers.common import JsonObject
-from cronstable_daemon.builtin.answers.jobs import WaitingAttemptJson
-from cronstable_daemon.builtin.answers.runs import DecisionJson, MissedJson
 from cronstable_daemon.cli.remote.waiting import HistoryRow
 from cronstable_daemon.cli.terminal import parse_time
+from cronstable_daemon.http_api.common import JsonObject
+from cronstable_daemon.http_api.jobs import WaitingAttemptJson
+from cronstable_daemon.http_api.runs import DecisionJson, MissedJson
 
 HISTORY: Final = "history"
 """The ``source`` of a decision that was made from a history row."""

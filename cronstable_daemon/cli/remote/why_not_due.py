@@ -6,9 +6,9 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote
 
-from cronstable_daemon.builtin.answers.schedules import ExcludedJson, OccurrenceJson, WhyJson
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
 from cronstable_daemon.cli.schedule_tools import format_rfc3339
+from cronstable_daemon.http_api.schedules import ExcludedJson, OccurrenceJson, WhyJson
 
 MAX_ENTRIES: Final = 10
 MARKS: Final = {

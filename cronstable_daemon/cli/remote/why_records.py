@@ -9,13 +9,6 @@ from msgspec import Struct, structs
 
 from cronstable.model.decision import RULE_SKIPS, Reason
 from cronstable.model.job import Json
-from cronstable_daemon.builtin.answers.audit import AuditJobJson, AuditJson, AuditSeriesJson, CommandJson, ToRepairJson
-from cronstable_daemon.builtin.answers.cluster import ClusterJson
-from cronstable_daemon.builtin.answers.common import Answer, JsonObject
-from cronstable_daemon.builtin.answers.jobs import JobJson, WaitingAttemptJson
-from cronstable_daemon.builtin.answers.runs import DecisionsJson, NodeAskedJson, RunsJson
-from cronstable_daemon.builtin.answers.schedules import ExcludedJson, WhyJson
-from cronstable_daemon.builtin.answers.summary import ConditionJson
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_daemon.cli.remote.node_options import build_query
 from cronstable_daemon.cli.remote.time_of_day import TimeArgument, choose_shown_zone, get_job_zone
@@ -23,6 +16,13 @@ from cronstable_daemon.cli.remote.waiting import HistoryRow, RunningRow
 from cronstable_daemon.cli.remote.why_history import HISTORY, AnyDecision, add_history, add_waiting, find_latest
 from cronstable_daemon.cli.remote.why_not_due import fetch_latest_exclusion, fetch_not_due_reason
 from cronstable_daemon.cli.terminal import Moment, format_time
+from cronstable_daemon.http_api.audit import AuditJobJson, AuditJson, AuditSeriesJson, CommandJson, ToRepairJson
+from cronstable_daemon.http_api.cluster import ClusterJson
+from cronstable_daemon.http_api.common import Answer, JsonObject
+from cronstable_daemon.http_api.jobs import JobJson, WaitingAttemptJson
+from cronstable_daemon.http_api.runs import DecisionsJson, NodeAskedJson, RunsJson
+from cronstable_daemon.http_api.schedules import ExcludedJson, WhyJson
+from cronstable_daemon.http_api.summary import ConditionJson
 
 FULL_LIMIT: Final = 10_000
 """The ``limit`` of a request for all decisions or runs. A node remembers this many decisions."""

@@ -10,9 +10,6 @@ from cronstable.model.decision import Reason
 from cronstable.model.policies import WROTE_TO_STDERR
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State, name_json_row
-from cronstable_daemon.builtin.answers.audit import CommandJson
-from cronstable_daemon.builtin.answers.jobs import BreachJson
-from cronstable_daemon.builtin.answers.summary import ConditionJson
 from cronstable_daemon.cli.remote.client import to_object, to_rows
 from cronstable_daemon.cli.remote.error_lines import fetch_error_line
 from cronstable_daemon.cli.remote.history.audit_text import Reach, format_command
@@ -43,6 +40,9 @@ from cronstable_daemon.cli.remote.why_records import (
 )
 from cronstable_daemon.cli.remote.why_verdict import Verdict, judge_group, name_decision
 from cronstable_daemon.cli.terminal import format_duration, sanitize
+from cronstable_daemon.http_api.audit import CommandJson
+from cronstable_daemon.http_api.jobs import BreachJson
+from cronstable_daemon.http_api.summary import ConditionJson
 
 MAX_TIMES_SHOWN: Final = 10
 """Maximum number of scheduled times in the text output. One minute can contain sixty."""

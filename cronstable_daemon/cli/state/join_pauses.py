@@ -4,7 +4,6 @@ from collections.abc import AsyncIterator, Sequence
 
 from msgspec.structs import replace
 
-from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.state_store import StateStore
 from cronstable_daemon.cli.state.joining_server import read_all, read_newest
 from cronstable_daemon.engine.gate.pauses import ORDER_STEP
@@ -12,6 +11,7 @@ from cronstable_daemon.engine.gate.rules.pause_set import PauseSet, applies_to
 from cronstable_daemon.engine.gate.rules.pause_streams import PauseStreams
 from cronstable_daemon.engine.gate.rules.pauses import PauseChange, decode_changes, encode_change, sort_changes
 from cronstable_daemon.engine.state.rules.records import encode
+from cronstable_daemon.model.decoding import decode_as
 
 
 async def read_group_changes(store: StateStore, streams: PauseStreams) -> list[PauseChange]:

@@ -4,7 +4,6 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.plugin.contract.state_store import StateStore, StoreInfo, Topology
 from cronstable_daemon.cli.state.items import locate_item
@@ -15,6 +14,7 @@ from cronstable_daemon.engine.state import job_versions
 from cronstable_daemon.engine.state.rules.records import decode
 from cronstable_daemon.engine.state.rules.retention import Manifest, decode_manifest
 from cronstable_daemon.engine.state.rules.versions import JobVersion, StoredVersions
+from cronstable_daemon.model.decoding import decode_as
 
 
 class JoiningServer(Struct, frozen=True):

@@ -22,12 +22,11 @@ from cronstable.plugin.contract.runner import read_no_site
 from cronstable.plugin.manager import Plugins
 from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
-from cronstable_daemon.cli.alert_test.idle_host import IdleHost
 from cronstable_daemon.cli.trial.output import TerminalSink
-from cronstable_daemon.engine.journal.active import ActiveRun, ActiveRuns
-from cronstable_daemon.engine.journal.deferred_ends import DeferredEnds
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
-from cronstable_daemon.engine.journal.request import FORCED_KILL_GRACE, RunRequest, build_variables
+from cronstable_daemon.engine.memory.active import ActiveRun, ActiveRuns
+from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.request import FORCED_KILL_GRACE, RunRequest, build_variables
 from cronstable_daemon.engine.occurrences.ids import make_start_id
 from cronstable_daemon.engine.recovery.durable_runs import DurableRuns
 from cronstable_daemon.engine.runs.command import RunTools
@@ -38,6 +37,7 @@ from cronstable_daemon.engine.runs.prepare import add_date, prepare, select_inhe
 from cronstable_daemon.engine.runs.remote_run import RemoteRuns
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.lifecycle.plugin_observers import DaemonContext, PluginObservers
+from cronstable_daemon.offline_reports.idle_host import IdleHost
 lazy from cronstable_daemon.builtin.http.runner import HttpRunner
 
 _JUDGES: Final = ("memory-limit",)

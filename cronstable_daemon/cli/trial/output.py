@@ -7,7 +7,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Final
 
-from cronstable_daemon.engine.journal.capture import LineBatch
+from cronstable_daemon.engine.memory.capture import LineBatch
 
 _NEEDLESS: Final = ("launch failed", "only this log gets the output")
 """The verdict repeats the first message. The second is about the secrets that a copy of the site lacks."""

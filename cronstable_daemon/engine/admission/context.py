@@ -16,7 +16,7 @@ from cronstable.model.runs import RunKey
 from cronstable_daemon.engine.admission.stored import StoredWait
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.scope import JobScopes
 

@@ -10,7 +10,6 @@ from attrs import define
 from msgspec.structs import replace
 
 from cronstable.model.admission import ActiveAttempt, Admission, AdmissionRequest, PoolUse, WaitingAttempt
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import REASON_KINDS, SILENT_SKIPS, Decision, Reason, ReasonKind, Verdict
 from cronstable.model.job import Job, is_every_node
@@ -28,8 +27,9 @@ from cronstable_daemon.engine.admission.stored import StoredWait
 from cronstable_daemon.engine.claims.client import NOT_NOW, ClaimLogClient
 from cronstable_daemon.engine.claims.launch import RunStarter
 from cronstable_daemon.engine.claims.open_gaps import OpenGaps
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.runs.launcher import OwnClaim
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 STORE_CHECK_INTERVAL: Final = 2
 """Every so many seconds, an attempt whose wait is stored looks whether the state store is back."""

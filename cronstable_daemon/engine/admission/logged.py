@@ -6,7 +6,6 @@ from functools import partial
 from typing import Final
 
 from cronstable.model.admission import ActiveAttempt, AdmissionRequest
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.policies import OnMissed
@@ -18,6 +17,7 @@ from cronstable_daemon.engine.admission.rules.waiter import Waiter
 from cronstable_daemon.engine.claims.client import NOT_NOW, ClaimLogClient
 from cronstable_daemon.engine.claims.open_log import AdmissionLog
 from cronstable_daemon.engine.claims.values import OccurrenceResult, Skip, Start, Wait
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 RECENT: Final[Seconds] = 60.0
 """Without a claim log, how late an occurrence may ask for its parents and still find them in memory."""

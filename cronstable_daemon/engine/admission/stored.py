@@ -14,11 +14,11 @@ from msgspec import Struct, to_builtins
 from cronstable.model.admission import ActiveAttempt, ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.system import Ids
-from cronstable.system.concurrency import TASKS, for_each
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.state.client import Absent, StateClient, Stored, Unavailable
+from cronstable_daemon.model.decoding import decode_as
+from cronstable_daemon.system.concurrency import TASKS, for_each
 
 PREFIX: Final = "waits/"
 RETRY_DELAY: Final[Seconds] = 1.0

@@ -9,9 +9,7 @@ import anyio
 from attrs import define
 
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.open_run import Fate, OpenRun
 from cronstable.plugin.contract.lease_store import Claims
-from cronstable.system.bounded_dict import BoundedDict
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.rules import open_claims, records
@@ -20,6 +18,8 @@ from cronstable_daemon.engine.claims.rules.session import Session
 from cronstable_daemon.engine.claims.rules.types import OpenClaim, Skip
 from cronstable_daemon.engine.claims.skips import LoggedSkips
 from cronstable_daemon.engine.recorder import RunRecorder
+from cronstable_daemon.model.open_run import Fate, OpenRun
+from cronstable_daemon.system.bounded_dict import BoundedDict
 
 STARTUP_TIMEOUT: Final[Seconds] = 5.0
 ERROR_DELAY: Final[Seconds] = 10.0

@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum, auto
 from typing import Final, Protocol
 
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import Blocked, ClusterView
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -21,6 +20,7 @@ from cronstable_daemon.engine.claims.rules.run_tracker import RunTracker
 from cronstable_daemon.engine.claims.rules.session import Session
 from cronstable_daemon.engine.claims.rules.sweep import is_claimable
 from cronstable_daemon.engine.claims.rules.types import OccurrenceState
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 NOT_NOW: Final = Decision(Verdict.DEFER, Reason.FENCED)
 """The answer to an attempt that this node cannot claim in its current term. The attempt may be made again."""

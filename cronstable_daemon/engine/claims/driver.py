@@ -31,8 +31,8 @@ from cronstable_daemon.engine.claims.rules.types import Spawned, TermPhase
 from cronstable_daemon.engine.claims.writer import ClaimWriter
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 

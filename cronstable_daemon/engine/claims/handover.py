@@ -12,7 +12,7 @@ from cronstable.model.clock import Clock
 from cronstable.model.job import Job
 from cronstable.plugin.contract.system import Ids
 from cronstable_daemon.engine.claims.rules.session import Session
-from cronstable_daemon.engine.journal.deferred_ends import DeferredEnds
+from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
 
 LOOKS_PER_REFRESH: Final = 10
 """How often a stopping daemon looks for ended runs between two refreshes of its note."""

@@ -5,7 +5,6 @@ from typing import Protocol
 
 from attrs import define
 
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
@@ -16,6 +15,7 @@ from cronstable_daemon.engine.claims.rules.pending import LAUNCH_BATCH_SIZE, LAU
 from cronstable_daemon.engine.claims.rules.session import STORE_RETRY_DELAY, Session
 from cronstable_daemon.engine.claims.rules.types import Claim
 from cronstable_daemon.engine.runs.launcher import OwnClaim
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 
 class JobGate(Protocol):

@@ -8,7 +8,6 @@ from cronstable.model.admission import NO_PERMIT, ActiveAttempt
 from cronstable.model.clock import EpochSeconds, Instant
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job, Json
-from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import Outcome
 from cronstable_daemon.engine.claims.rules.gaps import SCHEDULES, GapKind
 from cronstable_daemon.engine.claims.rules.known_jobs import to_wall
@@ -32,6 +31,7 @@ from cronstable_daemon.engine.claims.rules.session import Session
 from cronstable_daemon.engine.claims.rules.sweep import CatchUpMode
 from cronstable_daemon.engine.claims.rules.types import Ledger, OccurrenceState, Start
 from cronstable_daemon.engine.gate.rules.pauses import PauseChange
+from cronstable_daemon.model.open_run import Fate, OpenRun
 
 
 class LoggedAttempt(Struct, frozen=True):

@@ -7,7 +7,7 @@ from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.rules.handover_notes import RunResult
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 
 
 class RunClaims(RunObserver):

@@ -10,13 +10,13 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Reason
-from cronstable.model.open_run import OpenRun
 from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import RunKey
 from cronstable_daemon.engine.claims.rules.types import Ledger, LoggedDecision, OccurrenceState
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.history import RunHistory
+from cronstable_daemon.model.open_run import OpenRun
 
 CHECKED_SECONDS: Final = 30
 """How far back from the log's last decision skips are checked. An older skip has a stored row or an outbox entry."""

@@ -12,8 +12,6 @@ from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.election.rules.gate import NO_ELECTION, decide, has_job_moved
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job, is_every_node
@@ -22,7 +20,9 @@ from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunKey, RunRecord, merge_rows
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.pauses import PauseTracker
+from cronstable_daemon.engine.gate.rules.cluster import NO_ELECTION, decide, has_job_moved
 from cronstable_daemon.engine.state.history import RunHistory
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 
 class Checks(Struct, frozen=True):

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
 from cronstable.model.job_names import Moves
 from cronstable.plugin.contract.commands import Pause
@@ -45,6 +44,7 @@ from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.line_records import LineRecords
 from cronstable_daemon.engine.state.rules.records import RECORDS_KEPT, WriteKind
+from cronstable_daemon.model.decoding import decode_as
 
 POLL_INTERVAL: Final[Seconds] = 15.0
 """How often a shared store is checked for pauses set by other nodes."""

@@ -12,10 +12,10 @@ from msgspec import Struct, to_builtins
 from cronstable.election.manager import ClusterManager
 from cronstable.election.seen_writes import SeenWrites
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
 from cronstable_daemon.engine.state.client import Absent, StateClient, Stored, Unavailable
+from cronstable_daemon.model.decoding import decode_as
 
 DOCUMENT: Final = "roster/beginning"
 POLL_INTERVAL: Final[Seconds] = 1.0

@@ -11,7 +11,6 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job
@@ -26,9 +25,9 @@ from cronstable_daemon.engine.claims.values import is_exclusive
 from cronstable_daemon.engine.dispatcher import Dispatcher
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.observer import RunObserver
+from cronstable_daemon.engine.memory.recent_runs import HISTORY_LENGTH
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.late_starts import LateStartQueue
@@ -36,6 +35,7 @@ from cronstable_daemon.engine.missed.rules.missed import compute_catch_up_delay
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
 from cronstable_daemon.engine.recorder import RunRecorder
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 MAX_CONCURRENT_JOBS: Final = 16
 """The most jobs that catch up at once. Each job runs its missed occurrences one after another."""

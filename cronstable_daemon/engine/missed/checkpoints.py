@@ -17,7 +17,7 @@ from cronstable.model.policies import OnMissed
 from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import RunKey
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence
 from cronstable_daemon.engine.recorder import RunRecorder

@@ -11,10 +11,9 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job
 from cronstable.model.job_names import restore_name
-from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import RunRecord
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.recent_runs import HISTORY_LENGTH
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.occurrences.due import DueQueue
@@ -25,6 +24,7 @@ from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.row_reader import MAX_SEARCHED_ROWS
 from cronstable_daemon.engine.state.rules.records import decode_run, make_stream_name
 from cronstable_daemon.engine.state.run_lists import RunLists
+from cronstable_daemon.model.open_run import OpenRun
 
 
 class RunsSnapshot(Struct, frozen=True):

@@ -13,12 +13,12 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from cronstable.model.clock import Clock, EpochSeconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable_daemon.engine.state.client import FLUSH_TIMEOUT, Absent, StateClient, Stored
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.rules.records import WriteKind
 from cronstable_daemon.engine.state.run_lists import RunLists
+from cronstable_daemon.model.decoding import decode_as
 
 DOCUMENT: Final = "roster/leader"
 

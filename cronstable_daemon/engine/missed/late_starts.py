@@ -11,7 +11,6 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.admission import WaitingAttempt
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import OVERTAKEN, Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
@@ -22,12 +21,13 @@ from cronstable_daemon.engine.claims.values import is_exclusive
 from cronstable_daemon.engine.dispatcher import Dispatcher
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.restart_window import RestartWindow
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence
 from cronstable_daemon.engine.recorder import RunRecorder
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 PLACES: Final = 16
 PLACE_TIME: Final[Seconds] = 60.0

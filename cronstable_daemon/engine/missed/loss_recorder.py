@@ -5,7 +5,7 @@ from attrs import define
 from cronstable.model.job import Job
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.open_log import OpenLog
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.missed import MissedRuns

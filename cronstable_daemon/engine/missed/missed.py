@@ -16,9 +16,8 @@ from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
 from cronstable.model.printable import format_count
 from cronstable.model.runs import RunRecord
-from cronstable.system.background_tasks import BackgroundTasks
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.missed.catch_up import CatchUp
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.rules.missed import (
@@ -34,6 +33,7 @@ from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
 from cronstable_daemon.engine.occurrences.ranges import KnownOccurrences, TimeRange, span, subtract
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.system.background_tasks import BackgroundTasks
 
 WARNING_PERIOD: Final[Seconds] = 60.0
 WARNINGS_PER_PERIOD: Final = 10

@@ -8,18 +8,16 @@ from typing import Final
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import ROLLED_BACK, Decision, Reason, Verdict
 from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import RunKey, RunRecord
-from cronstable.system.concurrency import for_each
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.admission.stored import RETRY_DELAY, StoredWait, StoredWaits, WaitDocument
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.dispatcher import Dispatcher
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable_daemon.engine.memory.recent_runs import HISTORY_LENGTH
 from cronstable_daemon.engine.missed.history_reader import HistoryReader
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.late_starts import LateStartQueue
@@ -29,6 +27,8 @@ from cronstable_daemon.engine.occurrences.ranges import TimeRange
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.forgotten import ForgottenPeriod
+from cronstable_daemon.model.attempt import Attempt, Cause
+from cronstable_daemon.system.concurrency import for_each
 
 FOREIGN_WAIT_AGE: Final[Seconds] = 30 * 86_400.0
 """The age at which this node deletes a wait that only a node with another name could resume."""

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
-from cronstable.system.concurrency import for_each
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.open_gaps import OpenGaps
 from cronstable_daemon.engine.gate.gate import Gate
@@ -21,6 +20,7 @@ from cronstable_daemon.engine.missed.missed import MissedRuns
 from cronstable_daemon.engine.missed.rules.missed import Checkpoint
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, clip, span, subtract
 from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.system.concurrency import for_each
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

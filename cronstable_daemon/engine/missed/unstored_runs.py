@@ -18,7 +18,7 @@ from cronstable.model.printable import format_names
 from cronstable.model.runs import Outcome, RunRecord, Trigger, is_skipped_start
 from cronstable.plugin.contract.notifier import AlertGroup, HealthChange, Report
 from cronstable_daemon.engine.claims.client import ClaimLogClient
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable_daemon.engine.missed.restart_window import RestartWindow
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at

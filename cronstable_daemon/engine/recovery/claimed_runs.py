@@ -8,20 +8,20 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
-from cronstable.model.open_run import OpenRun
 from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import LiveRun
-from cronstable.system.shared_read import SharedRead
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.open_log import OpenLog
 from cronstable_daemon.engine.claims.run_claims import RunClaims
 from cronstable_daemon.engine.claims.values import should_start_unclaimed
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.recovery.durable_runs import DurableRun, DurableRuns
 from cronstable_daemon.engine.runs.launcher import Launcher
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.model.open_run import OpenRun
+from cronstable_daemon.system.shared_read import SharedRead
 
 ADOPTION_WAIT: Final[Seconds] = 5.0
 """How long a job's occurrences wait after an adoption, so that the run's engine can say if it has already ended."""

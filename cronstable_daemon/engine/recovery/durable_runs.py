@@ -18,13 +18,11 @@ from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.job_names import restore_name
-from cronstable.model.log_fields import about_run
-from cronstable.model.open_run import OpenRun, needs_repeat
 from cronstable.model.rows import make_unknown_end_row
 from cronstable.model.runs import INTERRUPTED, LiveRun, Outcome, RowKind, RunRecord
 from cronstable.plugin.errors import PluginError
-from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.journal.request import RunRequest, build_variables
+from cronstable_daemon.engine.memory.observer import RunObserver
+from cronstable_daemon.engine.memory.request import RunRequest, build_variables
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.runs.launcher import Adoption, RunLeft
 from cronstable_daemon.engine.runs.lease_guard import LeaseGuard
@@ -32,6 +30,8 @@ from cronstable_daemon.engine.runs.remote_run import RemoteRuns
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.run_lists import RunLists
+from cronstable_daemon.model.log_fields import about_run
+from cronstable_daemon.model.open_run import OpenRun, needs_repeat
 
 RECHECK_INTERVAL: Final[Seconds] = 1.0
 READERS: Final = 8

@@ -12,13 +12,11 @@ from msgspec.structs import replace
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.job import Job
-from cronstable.model.open_run import OpenRun
 from cronstable.model.policies import ConcurrencyPolicy
-from cronstable.system.shared_read import SharedRead
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.admission.rules.elsewhere import RunsElsewhere, Sighting
 from cronstable_daemon.engine.advisers import Advisers
-from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.recovery.claimed_runs import ADOPTION_WAIT
 from cronstable_daemon.engine.recovery.listed_runs import ListedRuns
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
@@ -26,6 +24,8 @@ from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state import slots
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists
+from cronstable_daemon.model.open_run import OpenRun
+from cronstable_daemon.system.shared_read import SharedRead
 
 TAKEOVER_WAIT: Final[Seconds] = 3 * DEAD_AFTER
 """How long a ``Forbid`` or ``Replace`` job waits for the takeover. After that, the run's daemon is evidently alive."""

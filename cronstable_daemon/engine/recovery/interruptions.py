@@ -12,14 +12,12 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job, Json
 from cronstable.model.job_names import restore_name
-from cronstable.model.log_fields import about_result
-from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.outbox_store import OutboxStore
 from cronstable_daemon.engine.claims.run_claims import RunClaims
 from cronstable_daemon.engine.ending import RunEnding
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.recovery.survivors import ProcessAdopter
 from cronstable_daemon.engine.state.client import StateClient
@@ -28,6 +26,8 @@ from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable_daemon.engine.state.rules.result_entries import list_row_keys
 from cronstable_daemon.engine.state.run_lists import RunLists, StoredList
+from cronstable_daemon.model.log_fields import about_result
+from cronstable_daemon.model.open_run import Fate, OpenRun
 
 
 class _FoundRun(Struct, frozen=True):

@@ -10,13 +10,11 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import LiveRun
-from cronstable.system.shared_read import SharedRead
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.run_claims import RunClaims
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.recovery.durable_runs import DurableRun, DurableRuns
 from cronstable_daemon.engine.recovery.manual_runs import ManualRuns
 from cronstable_daemon.engine.runs.launcher import Launcher
@@ -24,6 +22,8 @@ from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.deduplicator import ActionDeduplicator
 from cronstable_daemon.engine.state.run_lists import RunLists
+from cronstable_daemon.model.open_run import OpenRun
+from cronstable_daemon.system.shared_read import SharedRead
 
 OUTAGE_WAIT: Final[Seconds] = 30.0
 """How long the job's owner postpones an end while the store is down. A node that is cut off loses the job sooner."""

@@ -10,21 +10,21 @@ from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
-from cronstable.model.log_fields import about_run
-from cronstable.model.open_run import OpenRun
 from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import RunKey, RunRecord
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.outbox_store import OutboxStore
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.recovery.durable_runs import DurableRun, DurableRuns
 from cronstable_daemon.engine.recovery.interruptions import InterruptionResolver
 from cronstable_daemon.engine.runs.launcher import Launcher
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.run_lists import RunLists
+from cronstable_daemon.model.decoding import decode_as
+from cronstable_daemon.model.log_fields import about_run
+from cronstable_daemon.model.open_run import OpenRun
 
 PREFIX: Final = "run/"
 EXCLUSIVE: Final = (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE)

@@ -9,17 +9,17 @@ from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
-from cronstable.model.open_run import DaemonId, OpenRun
 from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import RunKey, Trigger
-from cronstable.system.concurrency import for_each
 from cronstable_daemon.engine.recovery.run_list_watch import RunListWatch
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.deduplicator import ActionDeduplicator, make_repeat_key
 from cronstable_daemon.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable_daemon.engine.state.run_lists import RunLists
+from cronstable_daemon.model.decoding import decode_as
+from cronstable_daemon.model.open_run import DaemonId, OpenRun
+from cronstable_daemon.system.concurrency import for_each
 
 RETRY_DELAY: Final[Seconds] = 1.0
 KEPT_PER_JOB: Final = RECORDS_KEPT[WriteKind.INFLIGHT]

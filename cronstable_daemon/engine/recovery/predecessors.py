@@ -13,17 +13,17 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
 from cronstable.model.job_names import restore_name
-from cronstable.model.log_fields import about_run
-from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import REPLACED, LiveRun
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.launcher import Adoption, Launcher, RunLeft
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.rules.result_entries import list_row_keys
 from cronstable_daemon.engine.state.run_lists import RunLists, StoredList
+from cronstable_daemon.model.log_fields import about_run
+from cronstable_daemon.model.open_run import OpenRun
 
 PAUSE_INTERVAL: Final[Seconds] = 2.0
 

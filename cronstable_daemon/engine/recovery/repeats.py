@@ -8,21 +8,21 @@ from anyio.abc import TaskGroup
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.open_run import OpenRun, is_repeated_from_memory, needs_repeat
 from cronstable.model.runs import RunRecord
 from cronstable_daemon.engine.claims.run_claims import RunClaims
 from cronstable_daemon.engine.dispatcher import Dispatcher
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.retry.ends import RetryEnds
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.deduplicator import ActionDeduplicator, make_repeat_key
 from cronstable_daemon.engine.state.forgotten import ForgottenPeriod
+from cronstable_daemon.model.attempt import Attempt, Cause
+from cronstable_daemon.model.open_run import OpenRun, is_repeated_from_memory, needs_repeat
 
 DELAY: Final[Seconds] = 1.0
 """The wait before a repeat from memory. An engine may interrupt every attempt at once."""

@@ -13,10 +13,9 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import SPREAD, ClusterView
 from cronstable.model.job import Job
-from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import LiveRun, RunKey
 from cronstable.system.wakeup import EventWakeup
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.recovery.interruptions import InterruptionResolver
 from cronstable_daemon.engine.recovery.listed_runs import ListedRuns
 from cronstable_daemon.engine.recovery.predecessors import PredecessorRuns
@@ -24,6 +23,7 @@ from cronstable_daemon.engine.recovery.repeats import RepeatStarter, RepeatState
 from cronstable_daemon.engine.recovery.rules.heartbeats import HeartbeatTracker
 from cronstable_daemon.engine.state.client import MAX_RETRY_DELAY, StateClient
 from cronstable_daemon.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
+from cronstable_daemon.model.open_run import Fate, OpenRun
 
 VIEW_INTERVAL: Final[Seconds] = 5.0
 """How often the cluster view, which is in memory, is checked for changes."""

@@ -13,15 +13,12 @@ from msgspec.structs import replace
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
-from cronstable.model.log_fields import about_run
-from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import EXECUTION_TIMEOUT, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads
-from cronstable.process.process_table import Orphan, ProcessTable, is_alive
 from cronstable.process.process_tree import ProcessTree
-from cronstable_daemon.engine.journal.capture import LineSink
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.capture import LineSink
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.launcher import Adoption, Launcher, RunLeft
 from cronstable_daemon.engine.runs.lease_guard import LeaseGuard
 from cronstable_daemon.engine.runs.masking import SecretReader
@@ -29,6 +26,9 @@ from cronstable_daemon.engine.runs.process_group import GroupRunner, OnStuck
 from cronstable_daemon.engine.runs.rules.outcome import describe_timeout
 from cronstable_daemon.engine.runs.supervisor import RunSupervisor
 from cronstable_daemon.engine.state.run_lists import RunLists
+from cronstable_daemon.model.log_fields import about_run
+from cronstable_daemon.model.open_run import OpenRun
+from cronstable_daemon.system.process_table import Orphan, ProcessTable, is_alive
 
 POLL_INTERVAL: Final[Seconds] = 1.0
 """How often an adopted process is polled. It is no child of this daemon, so it cannot be awaited."""

@@ -34,12 +34,11 @@ from cronstable.model.runs import Outcome, RowKind, RunRecord, had_nothing_to_do
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
-from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.observer import RunObserver
+from cronstable_daemon.engine.memory.recent_runs import RecentRuns
 from cronstable_daemon.engine.occurrences.frequency import is_more_than_hourly
 from cronstable_daemon.engine.reporting.alert_output import READ_TIMEOUT
 from cronstable_daemon.engine.reporting.alert_reports import PARENT_TIMEOUT
@@ -71,6 +70,7 @@ from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.rules.records import decode_run, encode_run
+from cronstable_daemon.system.delivery_queue import DeliveryQueue
 
 SEARCHED_ROWS: Final = (20, 1000)
 """How many history rows are searched for the last success, first and at most."""

@@ -46,7 +46,7 @@ from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided
 from cronstable.system.resource_limits import is_local_fault, is_out_of_files
 from cronstable.system.secret import SecretSource, UnreadableSecret
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.reporting.audiences import Audience
 from cronstable_daemon.engine.reporting.descriptions import describe_message, name_event
 from cronstable_daemon.engine.reporting.rules.resending import KEEP_TRYING, KEEP_TRYING_ALERT, LIMIT, Backlog

@@ -12,7 +12,7 @@ from cronstable.model.runs import RunRecord
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 

@@ -23,7 +23,6 @@ from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
-from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.reporting.alert_reports import AlertComposer, Dismissals
@@ -55,6 +54,7 @@ from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.rules.records import decode_run, encode_run
+from cronstable_daemon.system.delivery_queue import DeliveryQueue
 
 CHECK_INTERVAL: Final[Seconds] = 60.0
 """How often a node looks for due reminders and for the incidents of other nodes."""

@@ -9,11 +9,11 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, is_every_node
 from cronstable.model.runs import RunRecord
-from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.reporting.incidents import HOOKS_PREFIX, PREFIX, Change, IncidentStore, is_for_hooks
 from cronstable_daemon.engine.reporting.rules.alerts import Incident, merge_renamed, rename
 from cronstable_daemon.engine.state.rules.records import decode_run, encode_run, make_stream_name
+from cronstable_daemon.system.delivery_queue import DeliveryQueue
 
 UPDATE_TIMEOUT: Final[Seconds] = 120.0
 QUEUE_LIMIT: Final = 50_000

@@ -7,10 +7,10 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from cronstable.model.clock import Clock
-from cronstable.model.decoding import decode_as
 from cronstable_daemon.engine.reporting.rules.alerts import Incident
 from cronstable_daemon.engine.state.client import Conflict, StateClient, Stored, Unavailable
 from cronstable_daemon.engine.state.rules.records import make_stream_name
+from cronstable_daemon.model.decoding import decode_as
 
 PREFIX: Final = "alerts"
 HOOKS_PREFIX: Final = "alerts/hooks"

@@ -14,10 +14,10 @@ from cronstable.model.results import LastRun, update_last_run
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
-from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.rules.pages import ends_failure
 from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.system.delivery_queue import DeliveryQueue
 
 SEARCHED_ROWS: Final = (3, 20, 1000)
 """How many history rows are searched for the result before a success, in turn."""

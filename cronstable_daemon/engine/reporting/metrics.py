@@ -21,8 +21,8 @@ from cronstable.model.metrics import (
 )
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RowKind, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
-from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.memory.observer import RunObserver
+from cronstable_daemon.engine.memory.recent_runs import RecentRuns
 from cronstable_daemon.engine.reporting.delivery import NotifierCounts
 
 LAG_SAMPLE_INTERVAL: Seconds = 5.0

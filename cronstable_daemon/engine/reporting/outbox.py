@@ -22,7 +22,7 @@ from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.outbox_store import OutboxStore
 from cronstable_daemon.engine.claims.run_claims import RunClaims
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.rules import result_entries as entries

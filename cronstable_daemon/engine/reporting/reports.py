@@ -26,7 +26,7 @@ from cronstable.plugin.descriptors import NotifierBackend, Section
 from cronstable.plugin.manager import Provided
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.reporting.audiences import Audience
 from cronstable_daemon.engine.reporting.delivery import Chain, MakeNotifier, MessageDeliverer, QueuedMessage
 from cronstable_daemon.engine.reporting.descriptions import name_event, name_page

@@ -15,17 +15,13 @@ from cronstable.model.clock import Seconds
 from cronstable.model.cluster_runs import describe_unended
 from cronstable.model.hooks import FAILURE_EVENTS, PROBLEM_EVENTS, JobEvent, Lateness, select_hooks
 from cronstable.model.job import Job, Json, get_alert_policy
-from cronstable.model.log_fields import about_run
-from cronstable.model.open_run import is_repeated_from_memory, needs_repeat
 from cronstable.model.rows import make_unknown_end_row
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
-from cronstable.system.bounded_dict import BoundedDict
-from cronstable.system.shared_read import SharedRead
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.run_claims import RunClaims
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.reporting.alert_output import add_output
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.reporting.groups import AlertGrouper
@@ -36,6 +32,10 @@ from cronstable_daemon.engine.state.deduplicator import ActionDeduplicator, make
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.rules import result_entries as entries
 from cronstable_daemon.engine.state.rules.result_entries import ALERT, REPORT, Recipient
+from cronstable_daemon.model.log_fields import about_run
+from cronstable_daemon.model.open_run import is_repeated_from_memory, needs_repeat
+from cronstable_daemon.system.bounded_dict import BoundedDict
+from cronstable_daemon.system.shared_read import SharedRead
 
 MAX_DOUBT: Final[Seconds] = 25.0
 """How long a node that may be cut off waits to learn whether its run was reported as interrupted."""

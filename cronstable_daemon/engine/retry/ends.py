@@ -10,10 +10,10 @@ from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.rows import make_skipped_row, make_unstarted_row
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
-from cronstable.system.bounded_dict import BoundedDict
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
 from cronstable_daemon.engine.retry.rules.records import SettleReason
+from cronstable_daemon.system.bounded_dict import BoundedDict
 
 RUNS_KEPT: Final = 10_000
 OWNER_MOVED: Final = "another node owns the job now"

@@ -13,8 +13,8 @@ from cronstable.model.job_state import may_settle
 from cronstable.model.results import is_rerun, stands_for
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RowKind, RunKey, RunRecord, Trigger
 from cronstable_daemon.engine.advisers import Advisers
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.retry.job_checks import JobChecks
 from cronstable_daemon.engine.retry.rules.decisions import CLOCK_TOLERANCE, ends_sequence, has_newer_occurrence

@@ -5,10 +5,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Verdict
 from cronstable_daemon.engine.admission.controller import AdmissionController
+from cronstable_daemon.model.attempt import Attempt
 
 ASK_AGAIN_AFTER: Final[Seconds] = 0.2
 POSTPONE_BY: Final[Seconds] = 1.0

@@ -12,7 +12,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.model.job import Job
 from cronstable.model.runs import Trigger
 from cronstable_daemon.engine.claims.client import ClaimLogClient
-from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.retry.ends import (
     END_MESSAGES,
     MAY_HAVE_STARTED,

@@ -10,11 +10,10 @@ from attrs import define
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
-from cronstable.model.log_fields import about_run
 from cronstable.model.output import fit_into_queue
 from cronstable.model.runs import PendingRetry, RunRecord, find_own_exit_code
 from cronstable_daemon.engine.claims.client import ClaimLogClient
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.retry.job_checks import JobChecks
 from cronstable_daemon.engine.retry.reservations import Reservations
 from cronstable_daemon.engine.retry.rules.edits import read_policy
@@ -40,6 +39,7 @@ from cronstable_daemon.engine.retry.rules.sequence import (
 )
 from cronstable_daemon.engine.retry.saved.closing import RetryClosing
 from cronstable_daemon.engine.retry.saved.saving import SavedRetries
+from cronstable_daemon.model.log_fields import about_run
 
 _STORED_REASONS: Mapping[type, SettleReason] = MappingProxyType(
     {Succeeded: SettleReason.SUCCEEDED, Failed: SettleReason.EXHAUSTED, RunDropped: SettleReason.CANCELLED}

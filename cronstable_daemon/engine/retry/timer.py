@@ -6,7 +6,6 @@ from typing import Final, assert_never
 
 from attrs import define
 
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, Verdict
 from cronstable.model.job import Job
@@ -15,7 +14,7 @@ from cronstable.model.results import stands_for
 from cronstable.model.runs import RunKey
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.dispatcher import Dispatcher
-from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.retry.job_checks import JobChecks
 from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.engine.retry.reservations import Reservations
@@ -25,6 +24,7 @@ from cronstable_daemon.engine.retry.saved.launching import RetryLaunching
 from cronstable_daemon.engine.retry.sequence_ending import SequenceEnding
 from cronstable_daemon.engine.retry.sequences import RetrySequences
 from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 MAX_SLEEP: Final[Seconds] = 5.0
 """The longest single sleep. The event loop's clock may stop while the machine is suspended."""

@@ -16,15 +16,13 @@ from msgspec.structs import replace
 
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.job import only_shows_stdout
-from cronstable.model.log_fields import about_run
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads
 from cronstable.process.process_tree import kill, terminate
 from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream, abort_start
-from cronstable.process.standard_stream import StandardStream
-from cronstable_daemon.engine.journal.capture import LineBatch, LineSink
-from cronstable_daemon.engine.journal.request import FORCED_KILL_GRACE, RunRequest
+from cronstable_daemon.engine.memory.capture import LineBatch, LineSink
+from cronstable_daemon.engine.memory.request import FORCED_KILL_GRACE, RunRequest
 from cronstable_daemon.engine.runs.helper_starts import HelperStartLimiter
 from cronstable_daemon.engine.runs.line_relay import LineRelay
 from cronstable_daemon.engine.runs.masking import MaskedRelay, RunMask, SecretReader
@@ -32,6 +30,8 @@ from cronstable_daemon.engine.runs.prepare import add_date, needs_lookups, prepa
 from cronstable_daemon.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner, OnStuck
 from cronstable_daemon.engine.runs.rules.outcome import describe_timeout
 from cronstable_daemon.engine.runs.supervisor import RunSupervisor, RunVerdict
+from cronstable_daemon.model.log_fields import about_run
+from cronstable_daemon.system.standard_stream import StandardStream
 
 OUTPUT_GRACE: Final[Seconds] = 1.0
 """How long output from background children is still read after the command has exited."""

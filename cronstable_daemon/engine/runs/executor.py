@@ -7,7 +7,7 @@ from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.errors import PluginError
 from cronstable.process.spawn import SpawnFailed
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.command import RunTools, run_command
 from cronstable_daemon.engine.runs.remote_run import RemoteRuns
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories

@@ -7,7 +7,6 @@ from typing import Final, Literal
 import anyio
 
 from cronstable.model.clock import Seconds
-from cronstable.model.log_fields import about_run
 from cronstable.plugin.bugs import Bug, describe_bug, suppress_plugin_errors
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import (
@@ -21,8 +20,9 @@ from cronstable.plugin.contract.runner import (
     SupportsLiveness,
     WriteOutput,
 )
-from cronstable_daemon.engine.journal.request import START_TIMEOUT, RunRequest
+from cronstable_daemon.engine.memory.request import START_TIMEOUT, RunRequest
 from cronstable_daemon.engine.runs.masking import SecretReader
+from cronstable_daemon.model.log_fields import about_run
 
 START_TRIES: Final = 3
 CALL_TIMEOUT: Final[Seconds] = 5.0

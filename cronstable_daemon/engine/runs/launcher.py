@@ -13,21 +13,18 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job, has_masked_param
-from cronstable.model.log_fields import about_result, about_run
 from cronstable.model.rows import make_unknown_end_row, make_unstarted_row
 from cronstable.model.runs import LAUNCH_FAILED, REPLACED, LiveRun, Outcome, Params, RowKind, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.system import Ids
-from cronstable.system.bounded_dict import BoundedDict
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.active import ActiveRun, ActiveRuns
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
-from cronstable_daemon.engine.journal.recent_output import RecentOutput
-from cronstable_daemon.engine.journal.request import RunRequest, build_variables
+from cronstable_daemon.engine.memory.active import ActiveRun, ActiveRuns
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.recent_output import RecentOutput
+from cronstable_daemon.engine.memory.request import RunRequest, build_variables
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.runs.executor import RunExecutor
 from cronstable_daemon.engine.runs.rules.outcome import mark_interruption
@@ -41,6 +38,9 @@ from cronstable_daemon.engine.runs.rules.overlap import (
     decide_overlap,
 )
 from cronstable_daemon.engine.state.slots import SlotManager
+from cronstable_daemon.model.attempt import Attempt
+from cronstable_daemon.model.log_fields import about_result, about_run
+from cronstable_daemon.system.bounded_dict import BoundedDict
 
 SECRETS_KEPT: Final = 10_000
 

@@ -10,14 +10,14 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.log_fields import about_run
 from cronstable.model.policies import ClusterPolicy, OnLeaseLost
 from cronstable.model.runs import INTERRUPTED, LiveRun, RunKey, RunRecord, Trigger
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.runs.rules.lease_loss import TerminationTimes, plan_termination, read_on_lease_lost
+from cronstable_daemon.model.log_fields import about_run
 
 CHECK_INTERVAL: Seconds = 1.0
 """How often the lease deadline is checked while a guarded run is active."""

@@ -5,8 +5,8 @@ from collections.abc import Callable
 from attrs import define
 
 from cronstable.model.clock import Clock
-from cronstable_daemon.engine.journal.capture import LineBatch, StreamCapture
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.capture import LineBatch, StreamCapture
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.masking import RunMask
 
 

@@ -17,7 +17,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
 from cronstable.model.output import strip_output
 from cronstable.model.runs import LiveRun, Outcome, RowKind, RunKey, RunRecord
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.runs.launcher import Adoption, Launcher
 from cronstable_daemon.engine.runs.remote_run import RemoteRun, RemoteRuns

@@ -16,12 +16,12 @@ from cronstable.model.redaction import Mask, find_secret_sources
 from cronstable.model.secret_names import is_secret_variable
 from cronstable.plugin.contract.notifier import Message, Report
 from cronstable.plugin.contract.system import Threads
-from cronstable.system.background_tasks import Work
 from cronstable.system.connection import redact_urls
 from cronstable.system.mounts import FILE_LANE
-from cronstable.system.shared_read import SharedRead
 from cronstable.system.text_files import read_leniently
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
+from cronstable_daemon.system.background_tasks import Work
+from cronstable_daemon.system.shared_read import SharedRead
 
 READ_TIMEOUT: Final[Seconds] = 5.0
 READ_INTERVAL: Final[Seconds] = 1.0

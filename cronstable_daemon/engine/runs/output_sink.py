@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.output import WITHHELD
-from cronstable.system.console import Console
-from cronstable_daemon.engine.journal.capture import LineBatch
-from cronstable_daemon.engine.journal.log_stores import LogStores
-from cronstable_daemon.engine.journal.recent_output import RecentOutput
+from cronstable_daemon.engine.memory.capture import LineBatch
+from cronstable_daemon.engine.memory.log_stores import LogStores
+from cronstable_daemon.engine.memory.recent_output import RecentOutput
+from cronstable_daemon.system.console import Console
 
 STDOUT_POLL_INTERVAL: Seconds = 0.02
 

@@ -19,7 +19,7 @@ from cronstable.process.spawn import SpawnFailed, SpawnSpec
 from cronstable.process.user import ProcessUser, UserSwitchError, read_own_variables, resolve_process_user
 from cronstable.system.mounts import FILE_LANE
 from cronstable.system.text_files import read_secret_file
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 
 LOOKUP_TIMEOUT: Seconds = 10.0
 """The timeout of each file or account lookup before the spawn."""

@@ -8,12 +8,12 @@ from typing import Final, Protocol
 import anyio
 
 from cronstable.model.clock import Clock, Instant, Seconds
-from cronstable.model.log_fields import about_run
 from cronstable.model.runs import RunKey
 from cronstable.plugin.contract.runner import Occurrence
 from cronstable.process.process_tree import ProcessTree, kill, terminate, wait_until_gone
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.supervisor import MAX_SLEEP
+from cronstable_daemon.model.log_fields import about_run
 
 SIGKILL_TIMEOUT: Final[Seconds] = 5.0
 """How long processes may survive SIGKILL before their run is stuck."""

@@ -9,7 +9,6 @@ from attrs import define
 from msgspec.structs import replace
 
 from cronstable.model.clock import Instant, Seconds
-from cronstable.model.log_fields import about_run
 from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import (
     EXECUTION_TIMEOUT,
@@ -22,9 +21,9 @@ from cronstable.model.runs import (
 )
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, RunnerUnavailable, StartRefused, WriteOutput
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.capture import LineSink
-from cronstable_daemon.engine.journal.request import START_TIMEOUT, RunRequest
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.capture import LineSink
+from cronstable_daemon.engine.memory.request import START_TIMEOUT, RunRequest
 from cronstable_daemon.engine.runs.guarded_runner import CALL_TIMEOUT, RETRY_DELAY, GuardedRunner
 from cronstable_daemon.engine.runs.masking import SecretReader
 from cronstable_daemon.engine.runs.prepare import add_date, read_secret_variables
@@ -32,6 +31,7 @@ from cronstable_daemon.engine.runs.rules.outcome import describe_timeout
 from cronstable_daemon.engine.runs.rules.overlap import REPLACE_GRACE
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.engine.runs.supervisor import RunSupervisor, RunVerdict
+from cronstable_daemon.model.log_fields import about_run
 
 END_TIMEOUT: Final[Seconds] = REPLACE_GRACE + 1
 """How long an engine may be silent after a run's grace period. A replacing run gives up earlier."""

@@ -14,16 +14,16 @@ from msgspec import Struct
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.error_line import find_error_line
 from cronstable.model.job import only_shows_stdout
-from cronstable.model.log_fields import about_run
 from cronstable.model.output import WITHHELD, needs_raw_output
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord, name_skip_reason
 from cronstable.plugin.contract.runner import RunEnd, Runner
-from cronstable_daemon.engine.journal.capture import LineBatch, LineSink, StreamCapture, format_prefix
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.capture import LineBatch, LineSink, StreamCapture, format_prefix
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.masking import RunMask
 from cronstable_daemon.engine.runs.rules.outcome import choose_outcome, find_fail_reason
 from cronstable_daemon.engine.runs.rules.output_search import OutputSearch
+from cronstable_daemon.model.log_fields import about_run
 
 MAX_SLEEP: Final[Seconds] = 60.0
 """Long waits are made in steps, because the event loop's clock may stop while the machine is suspended."""

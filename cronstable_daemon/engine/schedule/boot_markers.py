@@ -14,12 +14,11 @@ from msgspec import structs
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job, Json
 from cronstable.model.job_edits import Work, describe_work, find_renames
 from cronstable.plugin.contract.system import FileSystem, Threads
-from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.schedule.rules.reboot import (
     BOOT_ID_PATH,
     INIT_STAT_PATH,
@@ -36,6 +35,7 @@ from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.node_copy import NodeCopy
 from cronstable_daemon.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
+from cronstable_daemon.model.decoding import decode_as
 
 SHARED_MARKERS_KEPT: Final = 4 * RECORDS_KEPT[WriteKind.REBOOT_MARKER]
 """The number of markers kept per job in a shared store, where all hosts write to one stream."""

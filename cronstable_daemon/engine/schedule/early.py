@@ -10,12 +10,11 @@ from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import DecisionRecord, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
-from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable_daemon.engine.memory.observer import RunObserver
+from cronstable_daemon.engine.memory.recent_runs import HISTORY_LENGTH
 from cronstable_daemon.engine.missed.history_reader import HistoryReader
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.rules.job_snapshot import identify_job
@@ -23,6 +22,7 @@ from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, list_early
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.state.row_reader import MAX_SEARCHED_ROWS
+from cronstable_daemon.system.concurrency import for_each
 
 SEARCH_TIMEOUT: Final[Seconds] = 2.0
 """How long the scheduler waits for the history after the clock was set back."""

@@ -9,7 +9,6 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job, is_every_node
@@ -23,6 +22,7 @@ from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.schedule.boot_markers import BootMarkers
 from cronstable_daemon.engine.schedule.rules.reboot import RebootDecision, decide_after_marking
 from cronstable_daemon.engine.scope import JobScopes
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 RECHECK_INTERVAL: Seconds = 1.0
 MARK_TIMEOUT: Seconds = 30.0

@@ -10,7 +10,6 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds, time_until_next_tick
 from cronstable.model.decision import SILENT_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job
@@ -18,7 +17,7 @@ from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.dispatcher import Dispatcher
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.deferred_ends import DeferredEnds
+from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
 from cronstable_daemon.engine.missed.downtime.late import LateGapCollector
 from cronstable_daemon.engine.missed.downtime.stop import StopRecorder
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
@@ -26,6 +25,7 @@ from cronstable_daemon.engine.occurrences.due import BACKWARD_LIMIT, REPLAY_LIMI
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.schedule.early import EarlyStarts
 from cronstable_daemon.engine.scope import JobScopes
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 LAUNCH_BATCH_SIZE = 16
 """The number of attempts after which the scheduler yields to the event loop."""

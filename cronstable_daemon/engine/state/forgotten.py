@@ -13,10 +13,10 @@ from attrs import define
 from cronstable.election.manager import ClusterManager
 from cronstable.election.seen_writes import SeenWrites
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.lease_store import Claims
 from cronstable_daemon.engine.state.client import StateClient, Stored
 from cronstable_daemon.engine.state.stamps import read_stamp
+from cronstable_daemon.model.decoding import decode_as
 
 DOCUMENT: Final = "forgotten"
 ELECTION_WAIT: Final[Seconds] = 15.0

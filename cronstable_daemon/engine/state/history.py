@@ -12,15 +12,14 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, Json, is_every_node
-from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
 from cronstable.model.results import select_results
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.advisers import Advisers
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
-from cronstable_daemon.engine.journal.recent_runs import HISTORY_LENGTH, RecentRuns
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.recent_runs import HISTORY_LENGTH, RecentRuns
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.line_records import LineRecords
@@ -36,6 +35,7 @@ from cronstable_daemon.engine.state.rules.records import (
     make_stream_name,
 )
 from cronstable_daemon.engine.state.write_queue import Write
+from cronstable_daemon.model.open_run import OpenRun
 
 MAX_AGE: Final[Seconds] = 20.0
 """How long a job's last run, as read from a shared store, counts as up to date."""

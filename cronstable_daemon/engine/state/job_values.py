@@ -5,8 +5,8 @@ from typing import Any
 
 from msgspec import to_builtins
 
-from cronstable.model.decoding import decode_as
 from cronstable_daemon.engine.state.client import Absent, StateClient, Stored, Unavailable
+from cronstable_daemon.model.decoding import decode_as
 
 
 class JobValues[T]:

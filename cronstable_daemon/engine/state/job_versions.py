@@ -14,7 +14,6 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.config.zones import find_zone
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, is_every_node
 from cronstable.model.job_edits import list_counted, reads_name
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
@@ -36,6 +35,7 @@ from cronstable_daemon.engine.state.rules.versions import (
     list_name_uses,
 )
 from cronstable_daemon.engine.state.write_queue import Write
+from cronstable_daemon.model.decoding import decode_as
 
 STREAM: Final = "roster/versions"
 RECORDS_KEPT: Final = 2

@@ -7,9 +7,9 @@ from msgspec import to_builtins
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock
 from cronstable.model.crontab_lines import KeyHistory
-from cronstable.model.decoding import decode_as
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.rules.records import WriteKind
+from cronstable_daemon.model.decoding import decode_as
 
 STREAM: Final = "roster/lines"
 MAX_BYTES: Final = 900_000

@@ -12,8 +12,8 @@ from cronstable.cron.lengths import DAY
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.system.wakeup import EventWakeup
-from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable_daemon.engine.memory.observer import RunObserver
+from cronstable_daemon.engine.memory.recent_runs import HISTORY_LENGTH
 from cronstable_daemon.engine.state.client import Absent, StateClient, Unavailable
 from cronstable_daemon.engine.state.job_values import JobValues
 from cronstable_daemon.engine.state.job_versions import JobVersions

@@ -13,11 +13,11 @@ from msgspec import Struct, to_builtins
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.system import Threads
 from cronstable.plugin.descriptors import Capability
 from cronstable.system.node_files import LANE, NodeFiles
 from cronstable.system.wakeup import EventWakeup
+from cronstable_daemon.model.decoding import decode_as
 
 TIMEOUT: Final[Seconds] = 5.0
 RETRY_DELAY: Final[Seconds] = 15.0

@@ -9,8 +9,8 @@ from msgspec import Struct
 from cronstable.model.job import Job, Json, only_shows_stdout
 from cronstable.model.output import WITHHELD, choose_output
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
-from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.journal.recent_output import RecentOutput
+from cronstable_daemon.engine.memory.observer import RunObserver
+from cronstable_daemon.engine.memory.recent_output import RecentOutput
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.rules.records import WriteKind, make_stream_name
 

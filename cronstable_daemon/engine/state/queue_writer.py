@@ -10,10 +10,10 @@ import anyio
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS, HasBatches, StateStore, StoredRecord
-from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.state.rules.late_rows import add_stored_at_if_late
 from cronstable_daemon.engine.state.write_queue import LIMIT, Write, WriteQueue
+from cronstable_daemon.system.concurrency import for_each
 
 WORKERS: Final = 8
 BULK_TASKS: Final = 64

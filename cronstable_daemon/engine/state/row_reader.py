@@ -7,13 +7,13 @@ from typing import Any, ClassVar, Final
 from attrs import define
 
 from cronstable.model.clock import Clock
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.job_names import JobNames
 from cronstable.model.runs import RunRecord
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.rules.late_rows import cut_to_newest
 from cronstable_daemon.engine.state.rules.records import decode_runs, make_stream_name
+from cronstable_daemon.model.decoding import decode_as
 
 MAX_SEARCHED_ROWS: Final = 1000
 """The most rows that are searched for an older result. The history of a parent job keeps at least this many."""

@@ -13,16 +13,16 @@ from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
-from cronstable.model.open_run import DaemonId, OpenRun, needs_repeat
 from cronstable.model.runs import LiveRun, RunRecord
-from cronstable.process.process_table import ProcessTable, is_alive
 from cronstable.system.wakeup import EventWakeup
-from cronstable_daemon.engine.journal.deferred_ends import DeferredEnds
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.state.client import FLUSH_TIMEOUT, Absent, Conflict, StateClient, Stored, Unavailable
 from cronstable_daemon.engine.state.output_archive import Archive
+from cronstable_daemon.model.decoding import decode_as
+from cronstable_daemon.model.open_run import DaemonId, OpenRun, needs_repeat
+from cronstable_daemon.system.process_table import ProcessTable, is_alive
 
 PREFIX: Final = "running/"
 REFRESH_INTERVAL: Final[Seconds] = 2.0

@@ -6,8 +6,8 @@ import anyio
 
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Seconds
-from cronstable.system.shared_read import SharedRead
 from cronstable_daemon.engine.state.client import Absent, Conflict, StateClient, Stored, Unavailable
+from cronstable_daemon.system.shared_read import SharedRead
 
 DOCUMENT: Final = "site"
 STORE_TIMEOUT: Final[Seconds] = 2.0

@@ -24,10 +24,8 @@ from cronstable.model.lease import Grant, Observation, Seen
 from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.host import SlotView
-from cronstable.system.background_tasks import BackgroundTasks
-from cronstable.system.shared_read import SharedRead
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.state.client import FIRST_RETRY_DELAY, MAX_RETRY_DELAY, StateClient
 from cronstable_daemon.engine.state.locks import StoreLeases
 from cronstable_daemon.engine.state.outages import compute_patience, needs_answer, wait_for_answer
@@ -60,6 +58,8 @@ from cronstable_daemon.engine.state.rules.slots import (
     remove_run,
 )
 from cronstable_daemon.engine.state.run_lists import RunLists, StoredList
+from cronstable_daemon.system.background_tasks import BackgroundTasks
+from cronstable_daemon.system.shared_read import SharedRead
 
 DEFAULT_TTL: Final[Seconds] = 30.0
 _POLICIES: Final = frozenset({ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE})

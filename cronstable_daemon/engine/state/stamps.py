@@ -10,8 +10,8 @@ from msgspec import Struct, field, to_builtins
 from msgspec.structs import replace
 
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decoding import decode_as
 from cronstable_daemon.engine.state.client import Absent, StateClient, Stored
+from cronstable_daemon.model.decoding import decode_as
 
 DOCUMENT: Final = "roster/stamp"
 COPY_KEY: Final = "isCopy"

@@ -28,7 +28,7 @@ from cronstable_daemon.features.audit.rules.dismissals import (
 from cronstable_daemon.features.audit.rules.undone import recall
 from cronstable_daemon.features.audit.undone import UndoneList
 from cronstable_daemon.features.cluster_view.statuses.leader_calls import LeaderCalls
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.refusal_codes import Code
 
 MAX_ROWS: Final = 200
 """The most rows that one command adds. Each stands for consecutive occurrences with one cause."""

@@ -8,7 +8,7 @@ from cronstable.model.account import is_dropped
 from cronstable.model.decision import Reason
 from cronstable.model.runs import RunRecord
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.job_versions import JobVersions

@@ -4,7 +4,7 @@ from functools import partial
 
 from attrs import evolve
 
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.features.audit.dismissing import Dismissing
 from cronstable_daemon.features.audit.drop_reporter import DropReporter
 from cronstable_daemon.features.audit.histories import ClusterHistories

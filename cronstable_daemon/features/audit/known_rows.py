@@ -8,8 +8,8 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.runs import RunRecord
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.row_reader import RowReader

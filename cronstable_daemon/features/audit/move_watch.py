@@ -13,12 +13,12 @@ from cronstable.model.account import JobHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
-from cronstable.model.move_advice import Advice, MoveAdvisor
-from cronstable.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, Stop, sort_checked
 from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.gate.pauses import PauseTracker
 from cronstable_daemon.engine.state.job_versions import JobVersions
+from cronstable_daemon.model.move_advice import Advice, MoveAdvisor
+from cronstable_daemon.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, Stop, sort_checked
 
 RETRY_DELAY: Final[Seconds] = 5.0
 

@@ -18,7 +18,7 @@ from cronstable.model.results import select_period
 from cronstable.model.runs import Outcome, RowKind, RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.system import Threads
-from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.missed.beginning import HistoryBeginning
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.occurrences.due import DueQueue

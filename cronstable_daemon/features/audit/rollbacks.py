@@ -15,8 +15,7 @@ from cronstable.model.printable import format_names
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.plugin.contract.notifier import HealthChange
-from cronstable.system.background_tasks import BackgroundTasks
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.missed.log_gaps.detector import LogGapDetector
 from cronstable_daemon.engine.missed.missed import MissedRuns
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
@@ -28,6 +27,7 @@ from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.row_reader import MAX_SEARCHED_ROWS
 from cronstable_daemon.features.audit.rules.rollbacks import find_backup_end, list_lost_rows, make_doubts
 from cronstable_daemon.features.cluster_view.runs.replica import Replica, ReplicaObserver
+from cronstable_daemon.system.background_tasks import BackgroundTasks
 
 MAX_WAIT: Final[Seconds] = 2.0
 POLL_INTERVAL: Final[Seconds] = 0.1

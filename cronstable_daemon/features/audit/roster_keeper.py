@@ -10,7 +10,6 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
@@ -23,6 +22,7 @@ from cronstable_daemon.features.audit.rules.roster import Roster, add_peer, remo
 from cronstable_daemon.features.audit.undone import UndoneList
 from cronstable_daemon.features.cluster_view.rules.messages import Update, decode, encode
 from cronstable_daemon.features.cluster_view.runs.replica import Replica, ReplicaObserver
+from cronstable_daemon.model.decoding import decode_as
 
 STREAM: Final = "roster/members"
 RETRY_INTERVAL: Final[Seconds] = 5.0

@@ -7,13 +7,13 @@ from typing import Final
 from attrs import define
 
 from cronstable.model.clock import Clock, EpochSeconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.runs import RunRecord
-from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.journal.rules.row_order import TOLERANCE, is_fresh
+from cronstable_daemon.engine.memory.observer import RunObserver
+from cronstable_daemon.engine.memory.rules.row_order import TOLERANCE, is_fresh
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.rules.records import WriteKind
 from cronstable_daemon.features.cluster_view.runs.replica import ReplicaObserver
+from cronstable_daemon.model.decoding import decode_as
 
 STREAM: Final = "roster/clock"
 RECORDS_KEPT: Final = 8

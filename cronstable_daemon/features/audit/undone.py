@@ -18,7 +18,7 @@ from cronstable.model.runs import RowKind, RunRecord
 from cronstable.plugin.contract.commands import Rerun
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.advisers import UndoneAdviser
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.features.audit.rules.rechecks import RecheckPlan
 from cronstable_daemon.features.audit.rules.undone import is_blocked_from_outside, may_leave_undone

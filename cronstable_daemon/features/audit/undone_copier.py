@@ -9,12 +9,12 @@ from msgspec import Struct, to_builtins
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.account import JobHistory, Series
 from cronstable.model.clock import Clock, EpochSeconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.runs import RunRecord, merge_rows
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.rules.records import WriteKind, decode_runs, encode_run, make_stream_name
 from cronstable_daemon.features.audit.roster_keeper import RosterKeeper
 from cronstable_daemon.features.audit.rules.copies import MAX_COPIES, choose_copies
+from cronstable_daemon.model.decoding import decode_as
 
 PREFIX: Final = "undone"
 

@@ -2,8 +2,7 @@
 
 from functools import partial
 
-from cronstable.system.shared_call import SharedCall
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.features.cluster_view.output.log_copies import NearCopies
 from cronstable_daemon.features.cluster_view.output.messages import AskLogs, AskOutput
 from cronstable_daemon.features.cluster_view.output.remote_copies import RemoteCopies
@@ -30,6 +29,7 @@ from cronstable_daemon.features.cluster_view.statuses.transports import StatusMe
 from cronstable_daemon.lifecycle.components.components import Components
 from cronstable_daemon.lifecycle.features import Feature, SnapshotFields
 from cronstable_daemon.lifecycle.phases import Phases
+from cronstable_daemon.system.shared_call import SharedCall
 
 
 class ClusterViewFeature(Feature):

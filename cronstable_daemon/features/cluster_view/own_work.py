@@ -12,7 +12,7 @@ from cronstable.model.cluster_view import ClusterView
 from cronstable.model.job import Job
 from cronstable.model.runs import PendingRetry, RunKey
 from cronstable_daemon.engine.admission.controller import AdmissionController
-from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.engine.scope import JobScopes

@@ -13,7 +13,6 @@ from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
 from cronstable.model.job import Job
 from cronstable.plugin.contract.cluster_runs import OutputPage
-from cronstable.system.shared_call import MAX_WAIT
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.longest_successes import LongestSuccesses
@@ -27,6 +26,7 @@ from cronstable_daemon.features.cluster_view.runs.replica import Replica
 from cronstable_daemon.features.cluster_view.runs.store_feed import StoreFeed
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_daemon.lifecycle.host import DaemonHost
+from cronstable_daemon.system.shared_call import MAX_WAIT
 
 NOT_CONNECTED: Final = (
     "only this node's runs are shown, because nothing connects the nodes; "

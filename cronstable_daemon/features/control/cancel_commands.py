@@ -15,7 +15,6 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import Cancelled, describe_unended
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import CancelRun, CommandOutcome, Done, NoSuchJob, Refused
-from cronstable.system.shared_call import MIN_INTERVAL
 from cronstable_daemon.engine.retry.stored_cancel import StoredRetryCanceller
 from cronstable_daemon.features.cluster_view.own_work import OwnWork
 from cronstable_daemon.features.cluster_view.requests.handlers import RequestHandlers
@@ -34,6 +33,7 @@ from cronstable_daemon.features.control.rules.cancelling import (
     may_start_again,
 )
 from cronstable_daemon.features.repairs.refusing import refuse
+from cronstable_daemon.system.shared_call import MIN_INTERVAL
 
 ANSWER_TIMEOUT: Final[Seconds] = 4.0
 LOG_TIMEOUT: Final[Seconds] = 2.0

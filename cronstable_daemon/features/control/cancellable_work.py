@@ -10,7 +10,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.model.cluster_runs import Cancelled
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.claims.client import ClaimLogClient
-from cronstable_daemon.engine.journal.active import ActiveRun, ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRun, ActiveRuns
 from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.features.cluster_view.own_work import OwnWork

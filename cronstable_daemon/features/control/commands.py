@@ -12,7 +12,6 @@ from msgspec.structs import replace as replace_fields
 from cronstable.config.leader_jobs import follows_leader
 from cronstable.config.loaded import LoadedConfig
 from cronstable.config.validation.params import InvalidParams, accept_values
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict, because
 from cronstable.model.job import MASK, Job
@@ -42,8 +41,8 @@ from cronstable.plugin.contract.commands import (
 from cronstable.plugin.contract.system import Ids
 from cronstable_daemon.engine.dispatcher import Dispatcher
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.features.control.actions.log import ActionLog
 from cronstable_daemon.features.control.cancel_commands import CancelCommands
 from cronstable_daemon.features.control.drain_commands import DrainCommands
@@ -55,7 +54,8 @@ from cronstable_daemon.features.monitors.pinned_jobs import PinnedJobs
 from cronstable_daemon.features.repairs.coordinator import RepairCoordinator
 from cronstable_daemon.features.repairs.dismiss_commands import DismissCommands
 from cronstable_daemon.features.repairs.rerun_commands import RerunCommands
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.refusal_codes import Code
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 SPAWN_WAIT: Seconds = 5.0
 """How long an idempotent start waits for a refusal, such as a slot that another node holds."""

@@ -17,7 +17,7 @@ from cronstable_daemon.engine.runs.lease_guard import LeaseGuard
 from cronstable_daemon.features.cluster_view.rules.node_status import NodeStatus
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_daemon.features.repairs.refusing import refuse
-from cronstable_daemon.refusals.codes import Code, advise_force
+from cronstable_daemon.http_api.refusal_codes import Code, advise_force
 
 ASK_TIMEOUT: Final[Seconds] = 8.0
 """How long other candidates have to answer. They look for requests every 5 seconds."""

@@ -1,6 +1,6 @@
 """Builds what executes the commands of operators, and connects it to the daemon."""
 
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.features.cluster_view.feature import ClusterViewFeature
 from cronstable_daemon.features.control.actions.log import ActionLog
 from cronstable_daemon.features.control.actions.reader import ActionReader, AskActions

@@ -15,10 +15,10 @@ from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.commands import CommandOutcome, Done, Refused, StartRun
 from cronstable.plugin.contract.lease_store import StartKeys
 from cronstable.plugin.contract.system import Ids
-from cronstable.system.background_tasks import BackgroundTasks
 from cronstable_daemon.features.control.idempotency_stores import Scope
 from cronstable_daemon.features.control.rules import idempotency_keys as keys
 from cronstable_daemon.features.control.rules.idempotency_keys import Entry, Shard
+from cronstable_daemon.system.background_tasks import BackgroundTasks
 
 STORE_TIMEOUT: Final[Seconds] = 5.0
 """The timeout of one update of a shard, including its repetitions after conflicts."""

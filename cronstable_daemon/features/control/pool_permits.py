@@ -7,7 +7,6 @@ from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.admission import ActiveAttempt
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.commands import Refused
@@ -16,7 +15,8 @@ from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.features.cluster_view.statuses.leader_calls import LeaderCalls
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_daemon.features.repairs.refusing import refuse
-from cronstable_daemon.refusals.codes import Code, advise_force
+from cronstable_daemon.http_api.refusal_codes import Code, advise_force
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 _FORCE: Final = "force the start to run it anyway"
 

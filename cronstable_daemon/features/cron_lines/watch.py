@@ -10,7 +10,6 @@ from msgspec import to_builtins
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.config_faults import BEGINNINGS, ReloadCause
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
 from cronstable.plugin.contract.notifier import HealthChange
 from cronstable.plugin.contract.system import Threads
@@ -21,6 +20,7 @@ from cronstable_daemon.engine.state.client import StateClient, Stored, Unavailab
 from cronstable_daemon.features.cron_lines.changes import describe_changes, select_lasting
 from cronstable_daemon.features.cron_lines.duplicates import describe_all, describe_failure, select_jobs
 from cronstable_daemon.features.cron_lines.notices import Notice, Notices
+from cronstable_daemon.model.decoding import decode_as
 from cronstable_daemon.system_cron.changes import Change, find_changes
 from cronstable_daemon.system_cron.duplicates import Duplicate, find_duplicates
 from cronstable_daemon.system_cron.machine import Machine

@@ -1,6 +1,6 @@
 """Builds what an election without a lease needs, and connects it to the daemon."""
 
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.features.cluster_view.feature import ClusterViewFeature
 from cronstable_daemon.features.leaseless.departure_watch import DepartureWatch
 from cronstable_daemon.features.leaseless.first_times import FirstTimes

@@ -6,7 +6,6 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
-from cronstable.model.open_run import OpenRun
 from cronstable.model.policies import ConcurrencyPolicy
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.advisers import OverlapAdviser
@@ -17,6 +16,7 @@ from cronstable_daemon.features.cluster_view.runs.replica import Replica, Replic
 from cronstable_daemon.features.leaseless.peer_runs import PeerRuns
 from cronstable_daemon.features.leaseless.rules.departures import DepartureTracker
 from cronstable_daemon.features.leaseless.rules.messages import OrphanedRun
+from cronstable_daemon.model.open_run import OpenRun
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

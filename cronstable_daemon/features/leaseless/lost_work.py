@@ -20,7 +20,6 @@ from cronstable.model.job_names import restore_name
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, PeerExchange
-from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.missed.downtime.lost import LostTimes, LostTimesDecider
@@ -40,6 +39,7 @@ from cronstable_daemon.features.leaseless.other_owners import OtherOwners
 from cronstable_daemon.features.leaseless.peer_runs import PeerRuns
 from cronstable_daemon.features.leaseless.rules.losses import Losses, find_losses, intersect, name_members
 from cronstable_daemon.features.leaseless.rules.messages import AskAboutWork, OpenWork, OrphanedRun, WorkAnswer
+from cronstable_daemon.system.concurrency import for_each
 
 CHECK_INTERVAL: Final[Seconds] = 5.0
 """How often the open work is checked. An occurrence must also be this old, because its run needs time to be shared."""

@@ -17,7 +17,7 @@ from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job, is_every_node
 from cronstable.model.runs import RunKey, RunRecord
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.missed.catch_up import CatchUp
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, clip, has_occurrence, subtract

@@ -6,7 +6,6 @@ from attrs import define
 
 from cronstable.model.job import Job, is_every_node
 from cronstable.model.runs import RunRecord
-from cronstable.system.concurrency import for_each
 from cronstable_daemon.engine.advisers import ResultAdviser
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.reporting.alerts import AlertSender
@@ -14,6 +13,7 @@ from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.features.cluster_view.runs.replica import Replica
 from cronstable_daemon.features.leaseless.rules.losses import is_given_up
+from cronstable_daemon.system.concurrency import for_each
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

@@ -8,10 +8,9 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job, is_every_node
-from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.recovery.durable_runs import DurableRun, DurableRuns
 from cronstable_daemon.engine.recovery.interruptions import InterruptionResolver
 from cronstable_daemon.engine.recovery.repeats import RepeatStarter
@@ -23,6 +22,7 @@ from cronstable_daemon.features.cluster_view.rules.messages import Update
 from cronstable_daemon.features.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_daemon.features.cluster_view.runs.replica import Replica, ReplicaObserver
 from cronstable_daemon.features.leaseless.rules.messages import LEFT, OrphanedRun
+from cronstable_daemon.model.open_run import OpenRun
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

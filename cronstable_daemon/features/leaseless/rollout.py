@@ -24,7 +24,7 @@ from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.advisers import OccurrenceAdviser
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.features.leaseless.rules.circumstances import get_owner
 from cronstable_daemon.features.leaseless.rules.rollout import (
     KEPT_FOR,

@@ -9,7 +9,6 @@ from msgspec import to_builtins
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, time_until_next_tick
-from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.reporting.reports import ReportSender
@@ -18,6 +17,7 @@ from cronstable_daemon.engine.state.client import StateClient, Stored, Unavailab
 from cronstable_daemon.features.cluster_view.rules.node_status import NodeStatus, Notice
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_daemon.features.monitors.rules.problems import Verdict
+from cronstable_daemon.model.decoding import decode_as
 
 _NO_MESSAGE: Final = ""
 """The node of a notice whose problem was told by another watch."""

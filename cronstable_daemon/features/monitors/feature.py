@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.features.cluster_view.feature import ClusterViewFeature
 from cronstable_daemon.features.monitors.announcer import ProblemAnnouncer, Sender, Watch
 from cronstable_daemon.features.monitors.different_jobs import DifferentJobs

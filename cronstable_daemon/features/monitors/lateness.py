@@ -20,8 +20,8 @@ from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.reporting.hook_incidents import HookIncidents
 from cronstable_daemon.engine.reporting.job_runs import select_runs
 from cronstable_daemon.engine.state.client import StateClient

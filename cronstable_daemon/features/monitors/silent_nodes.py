@@ -14,7 +14,6 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_runs import Member
-from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
 from cronstable.system.wakeup import EventWakeup
@@ -24,6 +23,7 @@ from cronstable_daemon.engine.state.client import StateClient, Stored, Unavailab
 from cronstable_daemon.features.cluster_view.rules.node_status import Silences
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_daemon.features.monitors.rules.silences import Announced, SilenceChange, add_reported, find_change
+from cronstable_daemon.model.decoding import decode_as
 
 DOCUMENT: Final = "silent-nodes"
 RETURN_TIME: Final[Seconds] = 60.0

@@ -13,17 +13,17 @@ from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_runs import MIN_STUCK_SECONDS, STUCK_FACTOR
 from cronstable.model.decision import STUCK
 from cronstable.model.job import Job, reads_stdout
-from cronstable.model.log_fields import about_run
 from cronstable.model.printable import format_count, format_names
 from cronstable.model.rows import make_skipped_row
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.process.spawn import Stream
-from cronstable.process.standard_stream import STALLED, StandardStream
-from cronstable.system.console import Console
 from cronstable_daemon.engine.advisers import StreamAdviser
-from cronstable_daemon.engine.journal.active import ActiveRun, ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRun, ActiveRuns
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.reporting.rules.outages import CHECK_INTERVAL
+from cronstable_daemon.model.log_fields import about_run
+from cronstable_daemon.system.console import Console
+from cronstable_daemon.system.standard_stream import STALLED, StandardStream
 
 NAMED_JOBS: Final = 3
 LOSS_SHOWN_FOR: Final[Seconds] = 86_400.0

@@ -11,18 +11,18 @@ from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_runs import MIN_STUCK_SECONDS, compute_stuck_age, make_unended_row, read_max_runtime
 from cronstable.model.decision import OVERLAP_SKIPS, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.log_fields import about_run
 from cronstable.model.runs import LiveRun, RunRecord, had_nothing_to_do
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
-from cronstable.system.bounded_dict import BoundedDict
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.state.longest_successes import LongestSuccesses
 from cronstable_daemon.features.cluster_view.runs.replica import Replica, ReplicaObserver
 from cronstable_daemon.features.monitors.lateness import LatenessWatch
+from cronstable_daemon.model.log_fields import about_run
+from cronstable_daemon.system.bounded_dict import BoundedDict
 
 JOBS_KEPT: Final = 10_000
 CHECK_DELAY: Final[Seconds] = 0.5

@@ -9,7 +9,7 @@ from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
 from cronstable_daemon.features.repairs.planned_reruns import get_key
 from cronstable_daemon.features.repairs.refusing import refuse
 from cronstable_daemon.features.repairs.rerun_planner import RerunPlan
-from cronstable_daemon.refusals.codes import Refusal
+from cronstable_daemon.http_api.refusal_codes import Refusal
 
 
 def combine(plans: Sequence[RerunPlan]) -> tuple[list[list[int]], dict[int, Refused]]:

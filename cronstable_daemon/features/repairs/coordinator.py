@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.judging import make_judge
-from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import Reason
@@ -24,8 +23,8 @@ from cronstable.plugin.contract.host import Host
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.admission.lookups import OccurrenceReader
 from cronstable_daemon.engine.advisers import RetryAdviser
-from cronstable_daemon.engine.journal.observer import RunObserver
-from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.memory.observer import RunObserver
+from cronstable_daemon.engine.memory.recent_runs import RecentRuns
 from cronstable_daemon.engine.retry.lookup import RetryLookup
 from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.engine.scope import JobScopes
@@ -50,6 +49,7 @@ from cronstable_daemon.features.repairs.rules.repairs import (
     list_warnings,
     sum_up_work,
 )
+from cronstable_daemon.model.attempt import Attempt
 
 REPORT_TRIES: Final = 60
 """How often a success is sent to a leader that does not answer. The tries take about ten minutes."""

@@ -13,11 +13,10 @@ from cronstable.cron.lint import get_zone_name
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
-from cronstable.model.log_fields import about_run
 from cronstable.model.run_date import RunDate, compute_date
 from cronstable.model.runs import RunKey
 from cronstable_daemon.engine.advisers import DateAdviser
-from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.memory.recent_runs import RecentRuns
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.job_versions import JobVersions
@@ -25,6 +24,7 @@ from cronstable_daemon.engine.state.rules.versions import JobVersion
 from cronstable_daemon.features.cluster_view.runs.replica import Replica
 from cronstable_daemon.features.repairs.occurrence_judge import OccurrenceJudge
 from cronstable_daemon.features.repairs.rules.dates import find_recorded_date, infer_date
+from cronstable_daemon.model.log_fields import about_run
 
 READ_TIMEOUT: Final[Seconds] = 5.0
 """How long a start waits for the rows of its occurrence."""

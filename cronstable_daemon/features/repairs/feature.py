@@ -1,6 +1,6 @@
 """Builds the repairs, and connects them to the daemon."""
 
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.features.audit.feature import AuditFeature
 from cronstable_daemon.features.cluster_view.feature import ClusterViewFeature
 from cronstable_daemon.features.repairs.confirmer import SuccessConfirmer

@@ -10,7 +10,6 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.account import JobHistory, judge_row
 from cronstable.model.admission import ParentOccurrence
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
@@ -23,7 +22,7 @@ from cronstable_daemon.engine.admission.lookups import OccurrenceReader
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.run_claims import RunClaims
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.engine.state.client import StateClient
@@ -32,6 +31,7 @@ from cronstable_daemon.features.audit.rules.dismissals import make_confirmation
 from cronstable_daemon.features.repairs.occurrence_judge import OccurrenceJudge
 from cronstable_daemon.features.repairs.rerun_planner import RerunPlanner
 from cronstable_daemon.features.repairs.rules.reruns import list_descendants, list_occurrences
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 PAUSE: Final[Seconds] = 2.0
 """The pause before each look at the history. Skips that are already decided get their rows in that time."""

@@ -20,7 +20,7 @@ from cronstable_daemon.features.repairs.rules.reruns import (
     find_series,
     has_chain_ended,
 )
-from cronstable_daemon.refusals.other_schedules import may_have_been_due
+from cronstable_daemon.http_api.other_schedules import may_have_been_due
 
 PEER_TIMEOUT: Final[Seconds] = 2.0
 

@@ -13,7 +13,7 @@ from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.missed.catch_up import CatchUp
 from cronstable_daemon.engine.missed.rules.missed import MissedPolicy
 from cronstable_daemon.engine.state.client import StateClient

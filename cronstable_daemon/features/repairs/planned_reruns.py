@@ -23,7 +23,7 @@ from cronstable.model.runs import INTERRUPTED, Outcome
 from cronstable.plugin.contract.commands import Rerun
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
 from cronstable_daemon.features.repairs.rules.reruns import explain_pending
-from cronstable_daemon.refusals.codes import Code, Refusal, advise_force
+from cronstable_daemon.http_api.refusal_codes import Code, Refusal, advise_force
 
 
 class PlannedRerun(Struct, frozen=True):

@@ -3,7 +3,7 @@
 from typing import Literal
 
 from cronstable.plugin.contract.commands import Refused
-from cronstable_daemon.refusals.codes import Refusal
+from cronstable_daemon.http_api.refusal_codes import Refusal
 
 
 def refuse(refusal: Refusal, *, temporary: bool = False, admission: Literal["wait", "skip"] | None = None) -> Refused:

@@ -8,7 +8,6 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.model.admission import OccurrenceStatus
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
@@ -19,12 +18,13 @@ from cronstable.plugin.contract.commands import Rerun
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.dispatcher import Dispatcher
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.features.repairs.rerun_planner import AskRerun, RerunPlanner
 from cronstable_daemon.features.repairs.result_finder import ResultFinder
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 STARTED_BY: Final = "rename"
 PAUSE: Final[Seconds] = 1.0

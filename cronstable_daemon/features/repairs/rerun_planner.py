@@ -15,7 +15,6 @@ from msgspec import Struct, structs
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.account import JobHistory, Series
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.job import Job
@@ -59,8 +58,9 @@ from cronstable_daemon.features.repairs.rules.reruns import (
     list_occurrences,
     select_trusted,
 )
-from cronstable_daemon.refusals.codes import Code, Refusal, Values, advise_force
-from cronstable_daemon.refusals.other_schedules import explain_moved
+from cronstable_daemon.http_api.other_schedules import explain_moved
+from cronstable_daemon.http_api.refusal_codes import Code, Refusal, Values, advise_force
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 LOG_TIMEOUT: Final[Seconds] = 5.0
 CHECK_INTERVAL: Final[Seconds] = 0.02

@@ -17,7 +17,7 @@ from cronstable_daemon.engine.admission.lookups import OccurrenceReader, StatusL
 from cronstable_daemon.engine.admission.rules.statuses import STATUSES, read_result
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.claims.client import ClaimLogClient
-from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.retry.lookup import RetryLookup
 

@@ -5,8 +5,6 @@ import anyio
 from cronstable.config import Config
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.model.open_run import DaemonId
-from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.system.event_bus import EventBus
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.advisers import Advisers
@@ -18,12 +16,12 @@ from cronstable_daemon.engine.claims.run_claims import RunClaims
 from cronstable_daemon.engine.gate.pause_copier import PauseCopier
 from cronstable_daemon.engine.gate.pauses import PauseTracker
 from cronstable_daemon.engine.gate.rules.pause_streams import MUTES, PAUSES, PauseStreams
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.deferred_ends import DeferredEnds
-from cronstable_daemon.engine.journal.log_stores import LogStores
-from cronstable_daemon.engine.journal.observer import Observers
-from cronstable_daemon.engine.journal.recent_output import RecentOutput
-from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
+from cronstable_daemon.engine.memory.log_stores import LogStores
+from cronstable_daemon.engine.memory.observer import Observers
+from cronstable_daemon.engine.memory.recent_output import RecentOutput
+from cronstable_daemon.engine.memory.recent_runs import RecentRuns
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.reporting.metrics import MetricsCollector
 from cronstable_daemon.engine.reporting.outbox import Outbox
@@ -51,6 +49,8 @@ from cronstable_daemon.lifecycle.components.components import Components
 from cronstable_daemon.lifecycle.dependencies import Dependencies
 from cronstable_daemon.lifecycle.host import DaemonHost
 from cronstable_daemon.lifecycle.identity import name_copy_owner
+from cronstable_daemon.model.open_run import DaemonId
+from cronstable_daemon.system.background_tasks import BackgroundTasks
 
 
 def build_base(parts: Components, config: Config, deps: Dependencies) -> None:

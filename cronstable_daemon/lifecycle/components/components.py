@@ -7,9 +7,7 @@ from anyio.abc import TaskGroup
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock
-from cronstable.model.open_run import DaemonId
 from cronstable.plugin.contract.system import Ids
-from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.system.event_bus import EventBus
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.admission.lookups import StatusLookups
@@ -25,13 +23,13 @@ from cronstable_daemon.engine.ending import RunEnding
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.gate.pause_copier import PauseCopier
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.active import ActiveRuns
-from cronstable_daemon.engine.journal.deferred_ends import DeferredEnds
-from cronstable_daemon.engine.journal.events import RunEvents
-from cronstable_daemon.engine.journal.log_stores import LogStores
-from cronstable_daemon.engine.journal.observer import Observers
-from cronstable_daemon.engine.journal.recent_output import RecentOutput
-from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
+from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
+from cronstable_daemon.engine.memory.events import RunEvents
+from cronstable_daemon.engine.memory.log_stores import LogStores
+from cronstable_daemon.engine.memory.observer import Observers
+from cronstable_daemon.engine.memory.recent_output import RecentOutput
+from cronstable_daemon.engine.memory.recent_runs import RecentRuns
 from cronstable_daemon.engine.missed.beginning import HistoryBeginning
 from cronstable_daemon.engine.missed.catch_up import CatchUp
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore
@@ -116,6 +114,8 @@ from cronstable_daemon.lifecycle.plugin_observers import PluginObservers
 from cronstable_daemon.lifecycle.reload import Reloader
 from cronstable_daemon.lifecycle.services import ServiceSupervisor
 from cronstable_daemon.lifecycle.standby import StandbyWait
+from cronstable_daemon.model.open_run import DaemonId
+from cronstable_daemon.system.background_tasks import BackgroundTasks
 
 
 class Components:

@@ -8,7 +8,7 @@ from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.admission.stored import StoredWaits
 from cronstable_daemon.engine.ending import RunEnding
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.journal.capture import LineBatch
+from cronstable_daemon.engine.memory.capture import LineBatch
 from cronstable_daemon.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable_daemon.engine.recovery.durable_runs import DurableRuns
 from cronstable_daemon.engine.recovery.interruptions import InterruptionResolver

@@ -1,7 +1,7 @@
 """Builds what the daemon runs beside the engine: the plugins' observers and services, and the reloader."""
 
 from cronstable.config import LoadResult
-from cronstable_daemon.engine.journal.events import RunEvents
+from cronstable_daemon.engine.memory.events import RunEvents
 from cronstable_daemon.lifecycle.components.components import Components
 from cronstable_daemon.lifecycle.dependencies import Dependencies
 from cronstable_daemon.lifecycle.handover import Handover

@@ -20,11 +20,11 @@ import anyio
 from cronstable.api import StoreInfo, Topology
 from cronstable.builtin.memory_state import Contents, MemoryStateStore
 from cronstable.config import load
-from cronstable.config.keep_going import TolerantLoader
 from cronstable.testing.clock import run_virtual, until
 from cronstable_daemon.cli.state.commands import join_store
 from cronstable_daemon.cli.state.joining_server import find_joining_server
 from cronstable_daemon.features.cron_lines import watch
+from cronstable_daemon.loading.keep_going import TolerantLoader
 from cronstable_daemon.system_cron.duplicates import Duplicate
 from tests.compatibility.release_2_8.additions import CHAT, dump, make_job
 from tests.daemons import DUE, REPORT, Fleet, Node

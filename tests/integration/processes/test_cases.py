@@ -12,7 +12,7 @@ import pytest
 from cronstable.model.job import Job
 from cronstable.model.runs import EXECUTION_TIMEOUT, Outcome, RunKey, RunRecord
 from cronstable.testing.clock import until
-from cronstable_daemon.engine.journal.request import Cancellation, RunRequest
+from cronstable_daemon.engine.memory.request import Cancellation, RunRequest
 from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
 

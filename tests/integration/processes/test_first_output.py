@@ -8,7 +8,7 @@ import anyio
 import pytest
 
 from cronstable.model.runs import Outcome, RunKey
-from cronstable_daemon.engine.journal.request import Cancellation, RunRequest
+from cronstable_daemon.engine.memory.request import Cancellation, RunRequest
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

@@ -14,7 +14,7 @@ from cronstable.process.spawn import SpawnSpec
 from cronstable.testing.clock import until
 from cronstable_daemon.builtin.resources.memory_use import ProcessTracker, exceeds
 from cronstable_daemon.builtin.resources.observer import sample_tree
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 from tests.commands import run_command
 from tests.shares import Share
 

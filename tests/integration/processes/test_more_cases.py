@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cronstable.model.job import Job
 from cronstable.model.policies import FailsWhen
 from cronstable.model.runs import RunKey, RunRecord
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from cronstable.model.runs import LAUNCH_FAILED, RunKey
 from cronstable.process import clean_environment, exec_paths, setpriv, spawn
 from cronstable.process.clean_environment import STANDARD_PATH
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from cronstable.process.process_table import ProcTable
+from cronstable_daemon.system.process_table import ProcTable
 
 
 def test_a_process_is_known_by_its_start_and_a_zombie_is_gone():

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import yaml
 
-from cronstable.process import reaper
+from cronstable_daemon.system import reaper
 
 pytestmark = pytest.mark.integration
 
@@ -27,10 +27,10 @@ from datetime import UTC
 from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey
-from cronstable.process.reaper import Reaper, must_reap
+from cronstable_daemon.system.reaper import Reaper, must_reap
 from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock

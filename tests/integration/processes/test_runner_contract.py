@@ -5,7 +5,7 @@ import pytest
 from cronstable.api import RunnerBackend
 from cronstable.model.runs import RunKey
 from cronstable.testing.runner_contract import RunnerContract
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.command import CommandRunner
 
 pytestmark = pytest.mark.integration

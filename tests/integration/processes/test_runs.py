@@ -20,7 +20,7 @@ from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRe
 from cronstable.process.posix_spawn import keep_descriptors_from_children
 from cronstable.process.spawn import PosixSpawner
 from cronstable.testing.clock import until
-from cronstable_daemon.engine.journal.request import FORCED_KILL_GRACE, Cancellation, RunRequest
+from cronstable_daemon.engine.memory.request import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
 

@@ -17,13 +17,12 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.model.runs import RunKey
-from cronstable.process import blocked_writers, standard_stream
-from cronstable.process.standard_stream import CLOSED, STALLED, PosixStream
-from cronstable.system import console
-from cronstable.system.console import Console
 from cronstable.system.threads import ThreadLanes
 from cronstable.testing.clock import until
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
+from cronstable_daemon.system import blocked_writers, console, standard_stream
+from cronstable_daemon.system.console import Console
+from cronstable_daemon.system.standard_stream import CLOSED, STALLED, PosixStream
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

@@ -11,11 +11,11 @@ import pytest
 from cronstable.model.runs import Outcome, RunKey
 from cronstable.process.plugin_processes import HostProcesses
 from cronstable.process.process_scan import ProcSource, PsutilSource
-from cronstable.process.process_table import ProcTable
 from cronstable.process.process_tree import kill, wait_until_gone
 from cronstable.process.spawn import SpawnSpec
 from cronstable.testing.clock import until
-from cronstable_daemon.engine.journal.request import RunRequest, build_variables
+from cronstable_daemon.engine.memory.request import RunRequest, build_variables
+from cronstable_daemon.system.process_table import ProcTable
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.anyio, pytest.mark.integration]

@@ -196,7 +196,7 @@ from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey
 from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock

@@ -15,7 +15,7 @@ from cronstable.model.job import Job
 from cronstable.model.runs import RunKey
 from cronstable.process.process_scan import ProcessScanner, PsutilSource
 from cronstable.process.spawn import PosixSpawner, SpawnSpec
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.command import RunTools
 from tests.commands import run_command
 

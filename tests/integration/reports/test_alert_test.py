@@ -11,7 +11,7 @@ from msgspec import structs
 
 from cronstable.api import HealthChange, LeaderChange, NotifierBackend, QuorumLoss, Report, template_variables
 from cronstable.plugin.manager import PluginInfo, Provided, load_plugins
-from cronstable_daemon.cli.alert_test import command
+from cronstable_daemon.cli import alert_test
 
 pytestmark = pytest.mark.integration
 
@@ -27,9 +27,9 @@ def run(tmp_path, monkeypatch):
         jobs = [{"name": name, "command": "true", "schedule": "@daily"} for name in "abc"]
         jobs[-1].update(keys)
         (tmp_path / "c.yaml").write_text(json.dumps({**config, "jobs": jobs}))
-        monkeypatch.setattr(command, "sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: typed is not None)))
+        monkeypatch.setattr(alert_test, "sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: typed is not None)))
         words = ["-c", str(tmp_path / "c.yaml"), *arguments]
-        result = CliRunner().invoke(command.alert_test_command, words, input=typed, standalone_mode=False)
+        result = CliRunner().invoke(alert_test.alert_test_command, words, input=typed, standalone_mode=False)
         return result.exception or result.return_value, result.stdout
 
     return call
@@ -161,7 +161,7 @@ def test_another_notifier_gets_only_the_kinds_that_a_daemon_would_send_it(run, m
     backend = NotifierBackend(name="old", factory="old_notifier:make", schema=schema)
     old = Provided(backend, PluginInfo("old", "acme-old", "1.0", "old_notifier", builtin=False))
     plugins = structs.replace(plugins, notifiers=MappingProxyType({**plugins.notifiers, "old": old}))
-    monkeypatch.setattr(command, "load_plugins_and_warn", lambda _: plugins)
+    monkeypatch.setattr(alert_test, "load_plugins_and_warn", lambda _: plugins)
     monkeypatch.setitem(sys.modules, "old_notifier", SimpleNamespace(make=OldNotifier))
     monkeypatch.setattr(OldNotifier, "seen", [], raising=False)
     code, text = run(config)

@@ -9,8 +9,8 @@ import pytest
 
 from cronstable.api import Done, Drain, LeaderChanged, QuorumLoss, Refused, StartRun, Undrain
 from cronstable.config import load
-from cronstable.config.keep_going import TolerantLoader
 from cronstable.testing.clock import until
+from cronstable_daemon.loading.keep_going import TolerantLoader
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 from tests.terminal import fetch, type_in
 

@@ -8,7 +8,7 @@ import pytest
 from cronstable.api import Done, StartRun, template_variables
 from cronstable.model.fingerprint import hash_job
 from cronstable_daemon import assembly
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from tests.daemons import DUE, Fleet, Node, virtual
 
 GIVEN = (("OTP", "given-4711"),)

@@ -7,11 +7,11 @@ import anyio
 import pytest
 
 from cronstable.api import template_variables
-from cronstable.process.standard_stream import CLOSED, STALL_TIMEOUT, STALLED
 from cronstable_daemon.builtin.web.documents.cluster_runs import summarize_cluster
 from cronstable_daemon.builtin.web.documents.health import list_problems
 from cronstable_daemon.builtin.web.documents.troubles import list_troubles
 from cronstable_daemon.cli.remote.status_summary import format_summary
+from cronstable_daemon.system.standard_stream import CLOSED, STALL_TIMEOUT, STALLED
 from tests.daemons import DUE, REPORT, Fleet, Node, pass_hours, virtual
 from tests.terminal import type_in
 

@@ -7,9 +7,9 @@ import pytest
 
 from cronstable.api import Done, Pause, template_variables
 from cronstable.config import Config, load
-from cronstable.config.keep_going import TolerantLoader
 from cronstable.config.validation import accounts
 from cronstable.model.config_faults import BEGINNINGS, ReloadCause
+from cronstable_daemon.loading.keep_going import TolerantLoader
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 from tests.terminal import type_in
 

@@ -14,13 +14,13 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.runs import LiveRun, Outcome, Resources, RunKey, RunRecord
 from cronstable.plugin.contract.system import HttpResponse
-from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 from cronstable_daemon.builtin.check_ins.observer import MAX_BODY_BYTES, CheckInSender, build_url, make_run_uuid
 from cronstable_daemon.builtin.check_ins.settings import parse_monitor
 from cronstable_daemon.builtin.resources.observer import SamplingSettings, Usage, parse_sampling
 from cronstable_daemon.builtin.statsd.observer import Statsd, encode_end, encode_start, parse_target
+from cronstable_daemon.system.delivery_queue import DeliveryQueue
 from tests.daemons import Fleet, Node, virtual
 
 KEY = RunKey("0123456789abcdef", "a", 60)

@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from cronstable.api import template_variables
-from cronstable_daemon.engine.journal import recent_output
+from cronstable_daemon.engine.memory import recent_output
 from tests.daemons import REPORT, virtual
 from tests.scenarios.logs.cluster import Cluster
 

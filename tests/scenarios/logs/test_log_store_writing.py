@@ -7,7 +7,7 @@ from cronstable.api import Outcome, StartRun
 from cronstable.config import load
 from cronstable_daemon.builtin.web.documents.metric_families import LOG_STORE_FAILING
 from cronstable_daemon.builtin.web.documents.metric_samples import collect_daemon
-from cronstable_daemon.engine.journal.log_stores import CLOSE_TIMEOUT, WRITE_TIMEOUT
+from cronstable_daemon.engine.memory.log_stores import CLOSE_TIMEOUT, WRITE_TIMEOUT
 from tests.daemons import DUE, Fleet, virtual
 from tests.log_stores import Places, add_plugin
 from tests.masks import delete_after_load

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from cronstable.api import HealthChange, NotDelivered
 from cronstable.config import load
-from cronstable.config.keep_going import TolerantLoader
 from cronstable_daemon.lifecycle.refusal_record import RefusalRecord
+from cronstable_daemon.loading.keep_going import TolerantLoader
 from tests.daemons import DUE, Fleet, Node, virtual
 from tests.terminal import type_in
 

@@ -10,7 +10,7 @@ from cronstable.model.job import JobOptions
 from cronstable.model.job_names import JobNames
 from cronstable.model.policies import AlertPolicy
 from cronstable.testing.clock import VirtualClock
-from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.memory.recent_runs import RecentRuns
 from cronstable_daemon.engine.reporting.metrics import MetricsCollector
 from cronstable_daemon.engine.reporting.rules.alerts import Incident, MissedRow, add_missed
 from cronstable_daemon.engine.state.rules.records import decode, encode

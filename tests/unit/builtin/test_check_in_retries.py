@@ -8,10 +8,10 @@ import pytest
 
 from cronstable.api import HttpResponse, Job, JobOptions, LiveRun, RunKey
 from cronstable.cron.expression import Schedule
-from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 from cronstable_daemon.builtin.check_ins.observer import CheckInSender
+from cronstable_daemon.system.delivery_queue import DeliveryQueue
 
 OPTIONS = JobOptions(raw={"monitor": {"url": {"value": "https://h/sesame"}}})
 JOB = Job("a", "true", Schedule.parse("@daily", job_name="a", zone=UTC), OPTIONS)

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from cronstable_daemon.cli import serve
 from cronstable_daemon.cli.main import run
-from cronstable_daemon.cli.serve import DaemonOptions
+from cronstable_daemon.start import serve
+from cronstable_daemon.start.serve import DaemonOptions
 
 
 @pytest.fixture

@@ -9,9 +9,9 @@ from click import Command
 from click.testing import CliRunner, Result
 
 from cronstable.model.clock import Instant
-from cronstable_daemon.cli import loading
 from cronstable_daemon.cli.remote.next_runs import next_command
 from cronstable_daemon.cli.schedule_tools import explain_command
+from cronstable_daemon.loading import loaders
 from tests.calendars import add_ranges
 
 NEW_YEAR = 1_767_225_600  # 2026-01-01T00:00:00Z
@@ -77,7 +77,7 @@ def test_explain_refuses_a_bad_form(text: str, reason: str) -> None:
 
 def test_explain_shows_what_the_calendars_of_a_job_exclude(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     plugins = add_ranges(loading.load_plugins({}))
-    monkeypatch.setattr(loading, "load_plugins", lambda _: plugins)
+    monkeypatch.setattr(loaders, "load_plugins", lambda _: plugins)
     path = tmp_path / "c.yaml"
     path.write_text(
         "calendars: {closed: {ranges: [2026-01-02 2026-01-04 Inventory]}}\n"

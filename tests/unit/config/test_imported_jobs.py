@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from cronstable.config.shell_work import list_needs
-from cronstable.system.import_record import ImportRecord
+from cronstable_daemon.system.import_record import ImportRecord
 
 EVERY = {"clusterPolicy": "EveryNode"}
 CLUSTER = "cluster: {backend: shelf, nodeName: %s, shelf: {place: left}}\n"

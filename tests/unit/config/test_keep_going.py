@@ -6,9 +6,9 @@ import pytest
 
 from cronstable.config import files as config_files
 from cronstable.config import load
-from cronstable.config.keep_going import TolerantLoader
 from cronstable.system.node_files import StateDirectoryFiles
-from cronstable_daemon.cli.section_record import SectionRecord
+from cronstable_daemon.loading.keep_going import TolerantLoader
+from cronstable_daemon.loading.section_record import SectionRecord
 from tests.daemons import DUE, get_plugins
 
 GOOD = "jobs:\n  - {name: good, command: x, schedule: '@daily'}\n"

@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 from typing import Any
 
-from cronstable.config.watch import take_snapshot
+from cronstable_daemon.loading.watch import take_snapshot
 
 
 def test_an_untouched_configuration_has_an_equal_signature(tmp_path: Path) -> None:

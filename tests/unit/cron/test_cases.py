@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from cronstable.cron.calendar import Calendar
+from cronstable.cron.compiled import CompiledLine
 from cronstable.cron.expression import Schedule, ScheduleError
 from tests.case_files import CASES, read_case
 
@@ -107,7 +107,7 @@ def test_hashes_are_the_same_everywhere_and_spread(case: dict[str, Any]) -> None
     days: set[int] = set()
     for i in range(given["jobs"]):
         name = given["name_pattern"].format(i=i)
-        calendar: Calendar = Schedule.parse(given["schedule"], job_name=name, zone=ZoneInfo("UTC")).calendar
+        calendar: CompiledLine = Schedule.parse(given["schedule"], job_name=name, zone=ZoneInfo("UTC")).calendar
         pairs.add((bits(calendar.minutes)[0], bits(calendar.hours)[0]))
         days.add(bits(Schedule.parse("0 0 H * *", job_name=name, zone=ZoneInfo("UTC")).calendar.days[-1])[0])
     assert len(pairs) >= expected["distinct_minute_hour_pairs_at_least"]

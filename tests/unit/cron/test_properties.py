@@ -10,8 +10,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from cronstable.cron.calendar import DayMatch
 from cronstable.cron.clock_changes import ClockChange, find_changes
+from cronstable.cron.compiled import DayMatch
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError
 

@@ -5,7 +5,7 @@ import logging
 import sys
 
 from cronstable.model.runs import RunKey
-from cronstable_daemon.engine.journal.capture import LineBatch, format_prefix
+from cronstable_daemon.engine.memory.capture import LineBatch, format_prefix
 from cronstable_daemon.lifecycle.json_log import JsonFormatter, format_json_lines
 
 KEY = RunKey("r1", "a", 60, attempt=2)

@@ -6,14 +6,14 @@ from concurrent.futures import wait
 
 import pytest
 
-from cronstable.config.shares import load_at_start
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.manager import load_plugins
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import InlineThreads
-from cronstable_daemon.cli.loading import create_loader
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.lifecycle.reload import Reloader
+from cronstable_daemon.loading.loaders import create_loader
+from cronstable_daemon.loading.shares import load_at_start
 from tests.shares import Share
 
 CALENDAR = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nUID:1\nDTSTART;VALUE=DATE:20900101\nEND:VEVENT\nEND:VCALENDAR\n"

@@ -3,7 +3,7 @@
 import pytest
 from msgspec import Struct
 
-from cronstable.model.decoding import decode_as
+from cronstable_daemon.model.decoding import decode_as
 
 
 class Sample(Struct, rename="camel"):

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from cronstable.api import Job, JobOptions, Schedule
-from cronstable.model.schedule_moves import Move, PastOccurrence
+from cronstable_daemon.model.schedule_moves import Move, PastOccurrence
 
 FRIDAY_NOON = int(datetime(2027, 1, 15, 12, 10, tzinfo=UTC).timestamp())
 AT_TWO = int(datetime(2027, 1, 15, 2, tzinfo=UTC).timestamp())

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cronstable.model.runs import RunKey
-from cronstable.system.console import BYTES_PER_RUN, SLOW_READER_FACTOR, STOPPED_AFTER, Console, ConsoleHandler
+from cronstable_daemon.system.console import BYTES_PER_RUN, SLOW_READER_FACTOR, STOPPED_AFTER, Console, ConsoleHandler
 from tests.integration.daemon import DEADLINE, wait_until
 
 CHATTY, QUIET = RunKey("1", "export", None), RunKey("2", "ping", None)
@@ -23,7 +23,7 @@ def clock(monkeypatch):
         times.append(times[0])
         return times[0]
 
-    monkeypatch.setattr("cronstable.system.console.read_monotonic", read)
+    monkeypatch.setattr("cronstable_daemon.system.console.read_monotonic", read)
     return times
 
 
@@ -67,7 +67,7 @@ def test_two_consoles_on_one_pipe_keep_their_order() -> None:
 
 
 def test_output_is_written_before_a_later_message_to_another_file(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr("cronstable.system.console.ORDER_TIMEOUT", 60)
+    monkeypatch.setattr("cronstable_daemon.system.console.ORDER_TIMEOUT", 60)
     with (tmp_path / "out").open("wb") as out, (tmp_path / "log").open("wb") as log:
         output = Console(out.fileno())
         errors = Console(log.fileno(), after=output)

@@ -8,8 +8,8 @@ import anyio
 import pytest
 
 from cronstable.plugin.errors import NotDelivered
-from cronstable.system.delivery_queue import MAX_CONCURRENT, QUEUE_LIMIT, DeliveryQueue
 from cronstable.testing.clock import VirtualClock, run_virtual
+from cronstable_daemon.system.delivery_queue import MAX_CONCURRENT, QUEUE_LIMIT, DeliveryQueue
 
 
 class Harness:

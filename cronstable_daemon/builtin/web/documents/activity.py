@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from cronstable.api import Day, HostSnapshot, Instant, LastRun, Outcome, RowKind, RunRecord
-from cronstable_daemon.builtin.answers.trends import ActivityRunJson
 from cronstable_daemon.builtin.web.documents.encoding import dumps, format_time
+from cronstable_daemon.http_api.trends import ActivityRunJson
 
 
 class _Inputs(Struct, frozen=True):

@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 
 from cronstable.api import ClusterPolicy, HostSnapshot, Member, PendingRetry, PoolUse, RuleScope, WaitingAttempt
-from cronstable_daemon.builtin.answers.jobs import JobExtrasJson, WaitingAttemptJson
-from cronstable_daemon.builtin.answers.summary import PoolUseJson, SummaryJson
 from cronstable_daemon.builtin.web.documents.encoding import format_time
+from cronstable_daemon.http_api.jobs import JobExtrasJson, WaitingAttemptJson
+from cronstable_daemon.http_api.summary import PoolUseJson, SummaryJson
 
 type Waiting = Sequence[tuple[str, WaitingAttempt]]
 """A job's waiting attempts with their nodes, oldest first."""

@@ -9,7 +9,6 @@ import anyio.lowlevel
 from msgspec import Struct
 
 from cronstable.api import HealthJudge, HostSnapshot, Job, Seconds, make_judge
-from cronstable_daemon.builtin.answers.jobs import JobHeadJson, JobJson, JobTailJson
 from cronstable_daemon.builtin.web.documents.admission import (
     add_retries,
     describe_admission,
@@ -31,6 +30,7 @@ from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
 from cronstable_daemon.builtin.web.limits.details import hide_details
 from cronstable_daemon.builtin.web.server.responses import CachedBody, compute_etag
 from cronstable_daemon.builtin.web.server.routes import JSON
+from cronstable_daemon.http_api.jobs import JobHeadJson, JobJson, JobTailJson
 
 MAX_COUNTDOWN_AGE: Final[Seconds] = 0.2
 """Seconds for which a body is reused if only its countdowns have changed."""

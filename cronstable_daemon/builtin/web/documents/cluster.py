@@ -9,10 +9,10 @@ from cronstable.api import (
     Metrics,
     PeerView,
 )
-from cronstable_daemon.builtin.answers.cluster import ClaimsJson, ClusterJson, FleetJson, LeaseJson, PeerJson
-from cronstable_daemon.builtin.answers.common import JsonObject
 from cronstable_daemon.builtin.web.documents.conditions import describe_conditions, describe_stopping
 from cronstable_daemon.builtin.web.documents.encoding import format_time
+from cronstable_daemon.http_api.cluster import ClaimsJson, ClusterJson, FleetJson, LeaseJson, PeerJson
+from cronstable_daemon.http_api.common import JsonObject
 
 SPREAD = "spread"
 

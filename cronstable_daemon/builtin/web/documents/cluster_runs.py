@@ -5,16 +5,16 @@ from dataclasses import replace
 from typing import Final
 
 from cronstable.api import ClusterPolicy, Coverage, HostSnapshot, Job, JobRuns, LiveRun, Member, PeerStatus, RunRecord
-from cronstable_daemon.builtin.answers.cluster import MemberJson, MembersJson
-from cronstable_daemon.builtin.answers.jobs import JobExtrasJson, JobTailJson, ProgressJson, RecentRunsJson
-from cronstable_daemon.builtin.answers.runs import ActiveRunJson, RunJson
-from cronstable_daemon.builtin.answers.summary import RunCountsJson, SummaryJson
 from cronstable_daemon.builtin.web.documents.cluster import SPREAD
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.jobs import describe_history, find_last_row
 from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed, is_stand_in
 from cronstable_daemon.builtin.web.documents.runs import describe_failure, describe_key, describe_run
 from cronstable_daemon.builtin.web.documents.summary import count_running, summarize
+from cronstable_daemon.http_api.cluster import MemberJson, MembersJson
+from cronstable_daemon.http_api.jobs import JobExtrasJson, JobTailJson, ProgressJson, RecentRunsJson
+from cronstable_daemon.http_api.runs import ActiveRunJson, RunJson
+from cronstable_daemon.http_api.summary import RunCountsJson, SummaryJson
 
 SLOW_FACTOR: Final = 2
 MIN_SLOW_SECONDS: Final = 1.0

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from cronstable.api import HostSnapshot, Job, JobDifference, UndeliveredReport
-from cronstable_daemon.builtin.answers.summary import (
+from cronstable_daemon.http_api.summary import (
     ConditionDetailsJson,
     ConditionJson,
     JobDifferenceJson,

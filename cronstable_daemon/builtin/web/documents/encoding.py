@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from typing import overload
 
-from cronstable_daemon.builtin.answers.common import Answer
+from cronstable_daemon.http_api.common import Answer
 
 
 def dumps(value: Answer | Sequence[Answer] | str) -> bytes:

@@ -9,21 +9,21 @@ from cronstable.api import (
     RunFinished,
     RunStarted,
 )
-from cronstable_daemon.builtin.answers.common import Answer
-from cronstable_daemon.builtin.answers.events import (
-    DecidedEventJson,
-    FinishedEventJson,
-    LeadershipEventJson,
-    QuorumEventJson,
-    ReloadedEventJson,
-    StartedEventJson,
-)
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.runs import (
     describe_decision,
     describe_key,
     describe_run,
     identify_run,
+)
+from cronstable_daemon.http_api.common import Answer
+from cronstable_daemon.http_api.events import (
+    DecidedEventJson,
+    FinishedEventJson,
+    LeadershipEventJson,
+    QuorumEventJson,
+    ReloadedEventJson,
+    StartedEventJson,
 )
 
 

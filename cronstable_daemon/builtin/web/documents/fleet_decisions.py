@@ -6,9 +6,9 @@ from typing import Final, cast
 import anyio
 
 from cronstable.api import DecisionRecord, FleetReport, Json, NodeDecisions, Seconds, Verdict, is_missed
-from cronstable_daemon.builtin.answers.runs import DecisionJson, DecisionsJson, NodeAskedJson
 from cronstable_daemon.builtin.web.documents.encoding import dumps_with
 from cronstable_daemon.builtin.web.documents.runs import describe_decision, describe_miss
+from cronstable_daemon.http_api.runs import DecisionJson, DecisionsJson, NodeAskedJson
 
 CHANNEL_TIMEOUT: Final[Seconds] = 3.0
 """Seconds to wait for the peers' decisions. The gossip plugin itself gives up after 2 seconds."""

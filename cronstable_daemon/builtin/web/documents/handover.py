@@ -7,10 +7,10 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.api import HostSnapshot, Reason, RowKind, RunKey, Trigger, is_missed
-from cronstable_daemon.builtin.answers.cluster import HandoverItemJson, HandoverJson
 from cronstable_daemon.builtin.web.documents.cluster_runs import get_job_runs
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.runs import describe_miss
+from cronstable_daemon.http_api.cluster import HandoverItemJson, HandoverJson
 
 MAX_OCCURRENCES: Final = 100
 SKIP_REASONS: Final = frozenset(

@@ -13,14 +13,14 @@ from cronstable.api import (
     Trigger,
     make_judge,
 )
-from cronstable_daemon.builtin.answers.jobs import JobExtrasJson
-from cronstable_daemon.builtin.answers.summary import NodeCountsJson, SummaryExtrasJson, SummaryJson
 from cronstable_daemon.builtin.web.documents.account.undone import describe_undone
 from cronstable_daemon.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members, name_status
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.job_state import is_all_in_doubt
 from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
 from cronstable_daemon.builtin.web.documents.runs import describe_run
+from cronstable_daemon.http_api.jobs import JobExtrasJson
+from cronstable_daemon.http_api.summary import NodeCountsJson, SummaryExtrasJson, SummaryJson
 
 LISTED_SERIES: Final = 10
 MIN_LATE_JOBS: Final = 20

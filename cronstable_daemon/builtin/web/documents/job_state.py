@@ -6,9 +6,9 @@ The rule reads only the job's other fields.
 from typing import Final
 
 from cronstable.api import is_missed
-from cronstable_daemon.builtin.answers.job_state import BAD_STATES, TROUBLE, count_doubtful, is_on, select_node
-from cronstable_daemon.builtin.answers.jobs import JobExtrasJson, JobJson, NodeRunsJson
-from cronstable_daemon.builtin.answers.runs import RunJson
+from cronstable_daemon.http_api.job_state import BAD_STATES, TROUBLE, count_doubtful, is_on, select_node
+from cronstable_daemon.http_api.jobs import JobExtrasJson, JobJson, NodeRunsJson
+from cronstable_daemon.http_api.runs import RunJson
 
 NOT_RUN: Final = ("missed", "undone")
 """The values of ``health`` whose word would mislead if all the work may have run."""

@@ -20,7 +20,15 @@ from cronstable.api import (
     describe,
     hrw_owner,
 )
-from cronstable_daemon.builtin.answers.jobs import (
+from cronstable_daemon.builtin.web.documents.cluster import SPREAD
+from cronstable_daemon.builtin.web.documents.encoding import format_time, round_figure
+from cronstable_daemon.builtin.web.documents.runs import (
+    describe_confirmation,
+    describe_miss,
+    describe_run,
+    sum_resources,
+)
+from cronstable_daemon.http_api.jobs import (
     CountdownJson,
     JobExtrasJson,
     JobHeadJson,
@@ -31,14 +39,6 @@ from cronstable_daemon.builtin.answers.jobs import (
     PauseStateJson,
     SlaJson,
     SlotJson,
-)
-from cronstable_daemon.builtin.web.documents.cluster import SPREAD
-from cronstable_daemon.builtin.web.documents.encoding import format_time, round_figure
-from cronstable_daemon.builtin.web.documents.runs import (
-    describe_confirmation,
-    describe_miss,
-    describe_run,
-    sum_resources,
 )
 
 

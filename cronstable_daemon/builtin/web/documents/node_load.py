@@ -12,8 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.api import FileSystem, Host, Instant
-from cronstable_daemon.builtin.answers.node import LoadHistoryJson, NodeUseJson
 from cronstable_daemon.builtin.web.settings import NodeHistory
+from cronstable_daemon.http_api.node import LoadHistoryJson, NodeUseJson
 
 CGROUP_MOUNT: Final = "/sys/fs/cgroup"
 READ_TIMEOUT: Final = 5.0

@@ -9,11 +9,11 @@ from typing import Final
 import msgspec
 
 from cronstable.api import Json
-from cronstable_daemon.builtin.answers import requests
-from cronstable_daemon.builtin.answers.common import ErrorJson, JsonObject
-from cronstable_daemon.builtin.answers.node import OpenApiJson
-from cronstable_daemon.builtin.answers.summary import ConditionsJson
 from cronstable_daemon.builtin.web.server.routes import JSON, Route
+from cronstable_daemon.http_api import requests
+from cronstable_daemon.http_api.common import ErrorJson, JsonObject
+from cronstable_daemon.http_api.node import OpenApiJson
+from cronstable_daemon.http_api.summary import ConditionsJson
 
 _SCHEMAS: Final = "#/components/schemas/"
 

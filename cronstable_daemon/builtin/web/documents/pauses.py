@@ -5,9 +5,9 @@ from dataclasses import replace
 from typing import Final
 
 from cronstable.api import Done, HostSnapshot, Pause
-from cronstable_daemon.builtin.answers.actions import PauseEffectsJson
-from cronstable_daemon.builtin.answers.jobs import JobsPauseJson
 from cronstable_daemon.builtin.web.documents.jobs import describe_pause
+from cronstable_daemon.http_api.actions import PauseEffectsJson
+from cronstable_daemon.http_api.jobs import JobsPauseJson
 
 MAX_NAMED: Final = 5
 """The most jobs or pauses in one text."""

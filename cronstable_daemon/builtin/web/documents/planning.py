@@ -9,8 +9,9 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.api import Exclusion, Job, Schedule, describe
-from cronstable_daemon.builtin.answers.runs import DecisionJson
-from cronstable_daemon.builtin.answers.schedules import (
+from cronstable_daemon.builtin.web.documents.encoding import format_time
+from cronstable_daemon.http_api.runs import DecisionJson
+from cronstable_daemon.http_api.schedules import (
     DuplicateGroupJson,
     DuplicatesJson,
     ExcludedJson,
@@ -22,7 +23,6 @@ from cronstable_daemon.builtin.answers.schedules import (
     SuggestionsJson,
     WhyJson,
 )
-from cronstable_daemon.builtin.web.documents.encoding import format_time
 
 DAY: Final = 86_400
 MINUTES_PER_DAY: Final = 1_440

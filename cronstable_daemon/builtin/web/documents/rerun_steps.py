@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from cronstable_daemon.builtin.answers.actions import (
+from cronstable_daemon.http_api.actions import (
     RefusedRerunJson,
     RerunBatchJson,
     RerunItemJson,
@@ -11,8 +11,8 @@ from cronstable_daemon.builtin.answers.actions import (
     RerunRowJson,
     RerunsJson,
 )
-from cronstable_daemon.builtin.answers.requests import RerunOccurrenceJson, RerunStepJson
-from cronstable_daemon.builtin.answers.rerun_steps import Started, follow, read_cursor
+from cronstable_daemon.http_api.requests import RerunOccurrenceJson, RerunStepJson
+from cronstable_daemon.http_api.rerun_steps import Started, follow, read_cursor
 
 MAX_TRIES: Final = 20
 """How often a rerun is sent if it is refused for a passing reason, as in a failover."""

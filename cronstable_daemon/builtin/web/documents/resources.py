@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from cronstable.api import HostSnapshot, Job, Resources, RunRecord
-from cronstable_daemon.builtin.answers.runs import RunJson
-from cronstable_daemon.builtin.answers.trends import ResourcesJson
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.runs import describe_run, sum_resources
+from cronstable_daemon.http_api.runs import RunJson
+from cronstable_daemon.http_api.trends import ResourcesJson
 
 _DEFAULT_SAMPLE_INTERVAL: Final = 1.0
 

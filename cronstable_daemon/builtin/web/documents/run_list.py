@@ -11,12 +11,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.api import HostSnapshot, Job, JobHistory, Outcome, Reason, RowKind, RunRecord, drop_outranked
-from cronstable_daemon.builtin.answers.runs import ListedActiveRunJson, RunListJson
 from cronstable_daemon.builtin.web.documents.cluster_runs import get_coverage, get_job_runs
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.jobs import name_zone
 from cronstable_daemon.builtin.web.documents.run_list_reach import estimate_reach
 from cronstable_daemon.builtin.web.documents.runs import describe_key, describe_row
+from cronstable_daemon.http_api.runs import ListedActiveRunJson, RunListJson
 
 _STORED_AS: Final = {
     "success": Outcome.SUCCESS,

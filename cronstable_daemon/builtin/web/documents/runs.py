@@ -14,10 +14,11 @@ from cronstable.api import (
     Verdict,
     is_missed,
 )
-from cronstable_daemon.builtin.answers.jobs import (
+from cronstable_daemon.builtin.web.documents.encoding import dumps_with, format_time, round_figure
+from cronstable_daemon.http_api.jobs import (
     CurrentUseJson,
 )
-from cronstable_daemon.builtin.answers.runs import (
+from cronstable_daemon.http_api.runs import (
     ConfirmedJson,
     DecisionJson,
     DecisionsJson,
@@ -32,7 +33,6 @@ from cronstable_daemon.builtin.answers.runs import (
     RunsJson,
     StatsJson,
 )
-from cronstable_daemon.builtin.web.documents.encoding import dumps_with, format_time, round_figure
 
 
 def describe_run(record: RunRecord) -> RunResultJson:

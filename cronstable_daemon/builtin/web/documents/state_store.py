@@ -1,7 +1,7 @@
 """GET /state: the status of the state store, without its contents."""
 
 from cronstable.api import StateStatus
-from cronstable_daemon.builtin.answers.node import StateJson
+from cronstable_daemon.http_api.node import StateJson
 
 
 def describe_state(state: StateStatus) -> StateJson:

@@ -3,8 +3,8 @@
 import json
 
 from cronstable.api import HostSnapshot, Job
-from cronstable_daemon.builtin.answers.jobs import JobStatusJson
 from cronstable_daemon.builtin.web.documents.jobs import compute_countdown, has_no_future_run
+from cronstable_daemon.http_api.jobs import JobStatusJson
 
 
 def describe_status(snapshot: HostSnapshot, wall: float) -> list[JobStatusJson]:

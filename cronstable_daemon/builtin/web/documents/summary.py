@@ -7,14 +7,6 @@ from cronstable.api import (
     HostSnapshot,
     ReloadHealth,
 )
-from cronstable_daemon.builtin.answers.summary import (
-    ClusterSummaryJson,
-    JobCountsJson,
-    NextFireJson,
-    ReloadJson,
-    RunningCountsJson,
-    SummaryJson,
-)
 from cronstable_daemon.builtin.web.documents.cluster import SPREAD
 from cronstable_daemon.builtin.web.documents.conditions import describe_conditions
 from cronstable_daemon.builtin.web.documents.encoding import format_time
@@ -23,6 +15,14 @@ from cronstable_daemon.builtin.web.documents.jobs import (
     is_failing,
 )
 from cronstable_daemon.builtin.web.documents.peer_conditions import describe_peers
+from cronstable_daemon.http_api.summary import (
+    ClusterSummaryJson,
+    JobCountsJson,
+    NextFireJson,
+    ReloadJson,
+    RunningCountsJson,
+    SummaryJson,
+)
 
 
 def summarize(snapshot: HostSnapshot, wall: float) -> SummaryJson:

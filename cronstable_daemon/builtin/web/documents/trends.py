@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from cronstable.api import HostSnapshot, RunRecord
-from cronstable_daemon.builtin.answers.runs import StatsJson
-from cronstable_daemon.builtin.answers.trends import TrendsJson
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.runs import compute_stats
+from cronstable_daemon.http_api.runs import StatsJson
+from cronstable_daemon.http_api.trends import TrendsJson
 
 WINDOWS: Final = {"1h": 3_600, "24h": 86_400, "7d": 604_800, "30d": 2_592_000}
 """The name of each time window and its length in seconds."""

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Mapping
 
-from cronstable_daemon.builtin.answers.summary import ClusterSummaryJson, NodeCountsJson, SummaryJson, TroubleJson
-from cronstable_daemon.builtin.answers.troubles import LEADER, NODES, format_nodes
+from cronstable_daemon.http_api.summary import ClusterSummaryJson, NodeCountsJson, SummaryJson, TroubleJson
+from cronstable_daemon.http_api.troubles import LEADER, NODES, format_nodes
 
 
 def list_troubles(summary: SummaryJson) -> list[TroubleJson]:

@@ -6,14 +6,14 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import Action
-from cronstable_daemon.builtin.answers.actions import ActionJson, ActionsJson
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.endpoints.job_tags import echo_tags, resolve_tags
 from cronstable_daemon.builtin.web.endpoints.periods import ANY_SINCE, PERIOD, parse_period
 from cronstable_daemon.builtin.web.server.context import ApiContext
 from cronstable_daemon.builtin.web.server.responses import fail, mark_truncated, parse_limit
 from cronstable_daemon.builtin.web.server.routes import Query, allow_numbers, get
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.actions import ActionJson, ActionsJson
+from cronstable_daemon.http_api.refusal_codes import Code
 
 DEFAULT_LIMIT: Final = 100
 MAX_LIMIT: Final = 10_000

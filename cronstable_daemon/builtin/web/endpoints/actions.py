@@ -25,19 +25,6 @@ from cronstable.api import (
     Verdict,
     because,
 )
-from cronstable_daemon.builtin.answers.actions import (
-    DismissedJson,
-    DismissedSeriesJson,
-    RefusedRerunJson,
-    RerunBatchJson,
-    RerunItemJson,
-    RerunsJson,
-    RerunTargetJson,
-    ShuttingDownJson,
-    StartedJson,
-    StartWarningJson,
-)
-from cronstable_daemon.builtin.answers.requests import DismissJson, ReasonJson, RerunJobsJson, RerunJson, StartJson
 from cronstable_daemon.builtin.web.documents.admission import list_hidden_descendants
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
@@ -56,7 +43,20 @@ from cronstable_daemon.builtin.web.server.declining import decline_unless_ready,
 from cronstable_daemon.builtin.web.server.event_log import EventLog
 from cronstable_daemon.builtin.web.server.responses import ApiError, respond_json
 from cronstable_daemon.builtin.web.server.routes import Query, allow_text, post
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.actions import (
+    DismissedJson,
+    DismissedSeriesJson,
+    RefusedRerunJson,
+    RerunBatchJson,
+    RerunItemJson,
+    RerunsJson,
+    RerunTargetJson,
+    ShuttingDownJson,
+    StartedJson,
+    StartWarningJson,
+)
+from cronstable_daemon.http_api.refusal_codes import Code
+from cronstable_daemon.http_api.requests import DismissJson, ReasonJson, RerunJobsJson, RerunJson, StartJson
 
 SLOT_TIMEOUT: Final = 5.0
 """Seconds that a manual start waits for a refusal, as when another node has the job's slot."""

@@ -5,12 +5,12 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import Cancelled, CancelReport, CancelRun
-from cronstable_daemon.builtin.answers.actions import CancelledJson, CancelledOnNodeJson
-from cronstable_daemon.builtin.answers.requests import CancelRunsJson, ReasonJson
 from cronstable_daemon.builtin.web.endpoints.start_request import parse_cancel
 from cronstable_daemon.builtin.web.server.context import ApiContext, get_count
 from cronstable_daemon.builtin.web.server.responses import parse_flag, respond_json
 from cronstable_daemon.builtin.web.server.routes import Query, post
+from cronstable_daemon.http_api.actions import CancelledJson, CancelledOnNodeJson
+from cronstable_daemon.http_api.requests import CancelRunsJson, ReasonJson
 
 _ALL_NODES: Final = Query("allNodes", "Include other nodes if each node runs the job for itself", {"type": "boolean"})
 

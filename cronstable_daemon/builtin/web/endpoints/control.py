@@ -10,8 +10,16 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import Done, Drain, Json, MuteJobs, Pause, PauseJobs, Resume, ResumeJobs, Undrain, UnmuteJobs
-from cronstable_daemon.builtin.answers.actions import ChangeJson, DrainedJson, MutedJson, PausedJson
-from cronstable_daemon.builtin.answers.requests import (
+from cronstable_daemon.builtin.web.documents.jobs import describe_pause, join_names
+from cronstable_daemon.builtin.web.documents.pauses import describe_effects
+from cronstable_daemon.builtin.web.endpoints.job_tags import find_tagged
+from cronstable_daemon.builtin.web.endpoints.pause_parts import run_in_parts
+from cronstable_daemon.builtin.web.server.context import ApiContext, get_count
+from cronstable_daemon.builtin.web.server.responses import fail, fail_field, respond_json
+from cronstable_daemon.builtin.web.server.routes import get, post
+from cronstable_daemon.http_api.actions import ChangeJson, DrainedJson, MutedJson, PausedJson
+from cronstable_daemon.http_api.refusal_codes import Code
+from cronstable_daemon.http_api.requests import (
     MAX_NAME_LENGTH,
     MAX_NOTE_LENGTH,
     MAX_PAUSE_SECONDS,
@@ -22,14 +30,6 @@ from cronstable_daemon.builtin.answers.requests import (
     ReasonJson,
     ResumeJobsJson,
 )
-from cronstable_daemon.builtin.web.documents.jobs import describe_pause, join_names
-from cronstable_daemon.builtin.web.documents.pauses import describe_effects
-from cronstable_daemon.builtin.web.endpoints.job_tags import find_tagged
-from cronstable_daemon.builtin.web.endpoints.pause_parts import run_in_parts
-from cronstable_daemon.builtin.web.server.context import ApiContext, get_count
-from cronstable_daemon.builtin.web.server.responses import fail, fail_field, respond_json
-from cronstable_daemon.builtin.web.server.routes import get, post
-from cronstable_daemon.refusals.codes import Code
 
 DEFAULT_PAUSE_SECONDS: Final = 3600
 _MUTE_KEYS: Final = ("durationSeconds", "until", "note", "by")

@@ -6,12 +6,12 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import HostSnapshot, Job, NamedCalendar, define_calendars, definitions, seal, sealing_key
-from cronstable_daemon.builtin.answers.jobs import DefinitionJson, DefinitionsJson
 from cronstable_daemon.builtin.web.documents.encoding import dumps_with
 from cronstable_daemon.builtin.web.server.context import ApiContext
 from cronstable_daemon.builtin.web.server.responses import respond_encoded
 from cronstable_daemon.builtin.web.server.routes import get
 from cronstable_daemon.builtin.web.settings import CONTROL
+from cronstable_daemon.http_api.jobs import DefinitionJson, DefinitionsJson
 
 RENDER_TIMEOUT: Final = 30.0
 """Seconds allowed for rendering, enough for 10,000 definitions on a busy machine."""

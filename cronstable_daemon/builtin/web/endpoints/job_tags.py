@@ -6,11 +6,11 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import HostSnapshot
-from cronstable_daemon.builtin.answers.common import TaggedJson
-from cronstable_daemon.builtin.answers.job_tags import NoMatchError, select_tagged
 from cronstable_daemon.builtin.web.server.responses import fail
 from cronstable_daemon.builtin.web.server.routes import Query
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.common import TaggedJson
+from cronstable_daemon.http_api.job_tags import NoMatchError, select_tagged
+from cronstable_daemon.http_api.refusal_codes import Code
 
 TAG: Final = Query("tag", "Only jobs with one of these tags", {"type": "array", "items": {"type": "string"}})
 

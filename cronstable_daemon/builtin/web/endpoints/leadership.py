@@ -6,11 +6,11 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import Host, Seconds
-from cronstable_daemon.builtin.answers.cluster import LeaderChangeJson, LeadershipJson
 from cronstable_daemon.builtin.web.documents.cluster import SPREAD
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.server.responses import respond_json
 from cronstable_daemon.builtin.web.server.routes import get
+from cronstable_daemon.http_api.cluster import LeaderChangeJson, LeadershipJson
 
 MAX_CHANGES: Final = 200
 INTERVAL: Final[Seconds] = 5.0

@@ -10,7 +10,6 @@ from aiohttp import web
 from msgspec import Struct
 
 from cronstable.api import HostSnapshot, Job, Line, LiveRun, RunLog, RunLogs, RunRecord
-from cronstable_daemon.builtin.answers.logs import LogOriginJson, LogPageJson, LogSearchJson
 from cronstable_daemon.builtin.web.documents.cluster_runs import get_coverage, get_job_runs
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.endpoints.log_parts import (
@@ -34,6 +33,7 @@ from cronstable_daemon.builtin.web.server.context import MAX_RUNS, NODE, ApiCont
 from cronstable_daemon.builtin.web.server.responses import fail, parse_flag, parse_number
 from cronstable_daemon.builtin.web.server.routes import MAX_NUMBER, TEXT, Query, allow_numbers, allow_text, get
 from cronstable_daemon.builtin.web.server.streams import StreamSender
+from cronstable_daemon.http_api.logs import LogOriginJson, LogPageJson, LogSearchJson
 
 PAGE_LINES: Final = 1_000
 MAX_PAGE_LINES: Final = 10_000

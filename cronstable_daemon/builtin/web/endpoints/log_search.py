@@ -9,7 +9,6 @@ from aiohttp import web
 from msgspec import Struct, field
 
 from cronstable.api import Clock, Line, RunLog, strip_controls
-from cronstable_daemon.builtin.answers.logs import LogOriginJson, LogSearchJson, UnsearchedJson
 from cronstable_daemon.builtin.web.endpoints.log_parts import (
     PAGE_CHARACTERS,
     LineGap,
@@ -20,6 +19,7 @@ from cronstable_daemon.builtin.web.endpoints.log_parts import (
 from cronstable_daemon.builtin.web.endpoints.run_lookup import MAX_ID_LENGTH, describe_line
 from cronstable_daemon.builtin.web.server.responses import fail, parse_flag, parse_number
 from cronstable_daemon.builtin.web.server.routes import MAX_NUMBER
+from cronstable_daemon.http_api.logs import LogOriginJson, LogSearchJson, UnsearchedJson
 
 MATCHES: Final = 100
 MAX_MATCHES: Final = 1_000

@@ -5,7 +5,6 @@ from aiohttp import web
 from msgspec import to_builtins
 
 from cronstable.api import Host, HostSnapshot, Job, RunRecord
-from cronstable_daemon.builtin.answers.logs import OutputPageJson
 from cronstable_daemon.builtin.web.documents.cluster_runs import get_coverage
 from cronstable_daemon.builtin.web.endpoints.output_tail import (
     RECORD_ID_PREFIX,
@@ -28,6 +27,7 @@ from cronstable_daemon.builtin.web.server.event_log import KINDS, EventSource
 from cronstable_daemon.builtin.web.server.responses import fail, parse_flag, parse_number, respond_json
 from cronstable_daemon.builtin.web.server.routes import EVENTS, MAX_NUMBER, Query, allow_numbers, get
 from cronstable_daemon.builtin.web.server.streams import StreamSender
+from cronstable_daemon.http_api.logs import OutputPageJson
 
 _STREAM = (
     RUN,

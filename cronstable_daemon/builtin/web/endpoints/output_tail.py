@@ -9,12 +9,12 @@ import anyio
 from msgspec import Struct
 
 from cronstable.api import ClusterRuns, Coverage, Host, Line, RunLog, RunLogs, RunRecord
-from cronstable_daemon.builtin.answers.events import HintJson, LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
-from cronstable_daemon.builtin.answers.logs import LineTextJson
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.endpoints.log_parts import LineGap, read_parts
 from cronstable_daemon.builtin.web.endpoints.run_lookup import describe_line
 from cronstable_daemon.builtin.web.server.streams import encode_event
+from cronstable_daemon.http_api.events import HintJson, LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
+from cronstable_daemon.http_api.logs import LineTextJson
 
 MAX_PENDING_BYTES: Final = 64 * 1024
 """Bytes buffered per client. Lines that are overwritten while the buffer is full are reported as a ``gap``."""

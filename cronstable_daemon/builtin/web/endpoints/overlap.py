@@ -5,10 +5,10 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Refused, Seconds, Topology
-from cronstable_daemon.builtin.answers.actions import StartWarningJson
 from cronstable_daemon.builtin.web.endpoints.start_request import wants_refusal
 from cronstable_daemon.builtin.web.server.routes import Query
-from cronstable_daemon.refusals.codes import Code, Values
+from cronstable_daemon.http_api.actions import StartWarningJson
+from cronstable_daemon.http_api.refusal_codes import Code, Values
 
 NEWS_DELAY: Final[Seconds] = 1.0
 """The time in which the other nodes learn that a run has ended."""

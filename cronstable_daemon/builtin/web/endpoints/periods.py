@@ -13,14 +13,6 @@ import anyio
 from aiohttp import web
 
 from cronstable.api import HostSnapshot, JobHistory, Json, RunLogs, RunRecord
-from cronstable_daemon.builtin.answers.audit import (
-    AuditJson,
-    ConfirmPlanJson,
-    RepairPlanJson,
-    ToRepairJson,
-    UnmatchedJson,
-)
-from cronstable_daemon.builtin.answers.runs import RunListJson
 from cronstable_daemon.builtin.web.documents.account.parents import ParentChecker
 from cronstable_daemon.builtin.web.documents.account.period import AuditDocument, AuditRequest, list_differences
 from cronstable_daemon.builtin.web.documents.account.to_repair import ToRepairDocument
@@ -37,7 +29,15 @@ from cronstable_daemon.builtin.web.endpoints.job_tags import TAG, echo_tags, res
 from cronstable_daemon.builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext, fail_unknown_job
 from cronstable_daemon.builtin.web.server.responses import fail, parse_flag, parse_limit, parse_number, parse_time
 from cronstable_daemon.builtin.web.server.routes import MAX_NUMBER, Query, allow_numbers, get
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.audit import (
+    AuditJson,
+    ConfirmPlanJson,
+    RepairPlanJson,
+    ToRepairJson,
+    UnmatchedJson,
+)
+from cronstable_daemon.http_api.refusal_codes import Code
+from cronstable_daemon.http_api.runs import RunListJson
 
 DAY: Final = 86_400
 MAX_DAYS: Final = 366

@@ -9,7 +9,13 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from cronstable.api import Job, Schedule, ScheduleError, parse_schedule_text
-from cronstable_daemon.builtin.answers.schedules import (
+from cronstable_daemon.builtin.web.documents import ical, planning
+from cronstable_daemon.builtin.web.documents.jobs import describe_job_schedule
+from cronstable_daemon.builtin.web.documents.runs import describe_decision
+from cronstable_daemon.builtin.web.server.context import ApiContext, fail_unknown_job
+from cronstable_daemon.builtin.web.server.responses import fail, fail_time, parse_number, parse_time
+from cronstable_daemon.builtin.web.server.routes import CALENDAR, Query, allow_numbers, allow_text, get
+from cronstable_daemon.http_api.schedules import (
     DuplicatesJson,
     PressureJson,
     PreviewJson,
@@ -17,12 +23,6 @@ from cronstable_daemon.builtin.answers.schedules import (
     SuggestionsJson,
     WhyJson,
 )
-from cronstable_daemon.builtin.web.documents import ical, planning
-from cronstable_daemon.builtin.web.documents.jobs import describe_job_schedule
-from cronstable_daemon.builtin.web.documents.runs import describe_decision
-from cronstable_daemon.builtin.web.server.context import ApiContext, fail_unknown_job
-from cronstable_daemon.builtin.web.server.responses import fail, fail_time, parse_number, parse_time
-from cronstable_daemon.builtin.web.server.routes import CALENDAR, Query, allow_numbers, allow_text, get
 
 MAX_TEXT_LENGTH: Final = 500
 """Maximum number of characters in a schedule expression or a time zone name."""

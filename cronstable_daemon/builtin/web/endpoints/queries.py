@@ -6,22 +6,6 @@ from typing import Final, Literal
 from aiohttp import web
 
 from cronstable.api import make_judge
-from cronstable_daemon.builtin.answers.cluster import ClusterJson, FleetJson, HandoverJson, MembersJson
-from cronstable_daemon.builtin.answers.common import ErrorJson
-from cronstable_daemon.builtin.answers.jobs import JobJson, JobsJson, StatusJson
-from cronstable_daemon.builtin.answers.node import (
-    DocumentsJson,
-    HealthJson,
-    JobSetIdJson,
-    NodeHistoryJson,
-    NodeJson,
-    RecordsJson,
-    StateJson,
-    WhoamiJson,
-)
-from cronstable_daemon.builtin.answers.runs import DecisionsJson, RunsJson
-from cronstable_daemon.builtin.answers.summary import SummaryJson
-from cronstable_daemon.builtin.answers.trends import ActivityJson, ResourcesJson, TrendsJson
 from cronstable_daemon.builtin.web.documents import admission, cluster_runs, fleet_decisions, status
 from cronstable_daemon.builtin.web.documents.activity import ActivityDocument
 from cronstable_daemon.builtin.web.documents.cached import JobsDocument, StatusDocument
@@ -61,7 +45,23 @@ from cronstable_daemon.builtin.web.server.responses import (
 )
 from cronstable_daemon.builtin.web.server.routes import JSON, TEXT, Query, allow_numbers, allow_text, get
 from cronstable_daemon.builtin.web.settings import ALL_SCOPES
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.cluster import ClusterJson, FleetJson, HandoverJson, MembersJson
+from cronstable_daemon.http_api.common import ErrorJson
+from cronstable_daemon.http_api.jobs import JobJson, JobsJson, StatusJson
+from cronstable_daemon.http_api.node import (
+    DocumentsJson,
+    HealthJson,
+    JobSetIdJson,
+    NodeHistoryJson,
+    NodeJson,
+    RecordsJson,
+    StateJson,
+    WhoamiJson,
+)
+from cronstable_daemon.http_api.refusal_codes import Code
+from cronstable_daemon.http_api.runs import DecisionsJson, RunsJson
+from cronstable_daemon.http_api.summary import SummaryJson
+from cronstable_daemon.http_api.trends import ActivityJson, ResourcesJson, TrendsJson
 
 DEFAULT_LIMIT: Final = 100
 MAX_PEER_DECISIONS: Final = 500

@@ -9,15 +9,15 @@ import anyio
 from aiohttp import web
 
 from cronstable.api import RerunJobs
-from cronstable_daemon.builtin.answers.actions import RerunProgressJson, RerunsJson
-from cronstable_daemon.builtin.answers.requests import RerunOccurrenceJson, RerunStepJson
-from cronstable_daemon.builtin.answers.rerun_steps import read_cursor
 from cronstable_daemon.builtin.web.documents.rerun_steps import judge_progress, judge_start, list_refused
 from cronstable_daemon.builtin.web.endpoints.actions import rerun_batch, rerun_one
 from cronstable_daemon.builtin.web.endpoints.start_request import parse_occurrence, parse_rerun_step
 from cronstable_daemon.builtin.web.server.context import ApiContext
 from cronstable_daemon.builtin.web.server.responses import ApiError, respond_json
 from cronstable_daemon.builtin.web.server.routes import post
+from cronstable_daemon.http_api.actions import RerunProgressJson, RerunsJson
+from cronstable_daemon.http_api.requests import RerunOccurrenceJson, RerunStepJson
+from cronstable_daemon.http_api.rerun_steps import read_cursor
 
 DRY_RUNS_AT_ONCE: Final = 20
 

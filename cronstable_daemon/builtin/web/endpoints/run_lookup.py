@@ -6,12 +6,12 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import Host, HostSnapshot, Job, JobRuns, Line, LiveRun, RunRecord
-from cronstable_daemon.builtin.answers.logs import LogLineJson
 from cronstable_daemon.builtin.web.documents.cluster_runs import get_job_runs, list_members
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.server.context import MAX_RUNS, ApiContext
 from cronstable_daemon.builtin.web.server.responses import fail
 from cronstable_daemon.builtin.web.server.routes import Query, allow_text
+from cronstable_daemon.http_api.logs import LogLineJson
 
 MAX_ID_LENGTH: Final = 100
 _MAX_DECISIONS: Final = 10_000

@@ -9,8 +9,6 @@ import msgspec
 from aiohttp import web
 
 from cronstable.api import CancelRun, DismissOccurrences, Job, Json, RerunJobs, RerunOccurrence, StartRun
-from cronstable_daemon.builtin.answers.requests import RerunStepJson
-from cronstable_daemon.builtin.answers.rerun_steps import read_cursor
 from cronstable_daemon.builtin.web.server.declining import may_decline
 from cronstable_daemon.builtin.web.server.responses import (
     FIRST_YEAR,
@@ -21,6 +19,8 @@ from cronstable_daemon.builtin.web.server.responses import (
     parse_flag,
 )
 from cronstable_daemon.builtin.web.server.routes import Query
+from cronstable_daemon.http_api.requests import RerunStepJson
+from cronstable_daemon.http_api.rerun_steps import read_cursor
 
 KEY_HEADER: Final = "Idempotency-Key"
 MAX_KEY_LENGTH: Final = 255

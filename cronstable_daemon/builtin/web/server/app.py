@@ -9,7 +9,6 @@ from aiohttp.typedefs import Handler
 from msgspec import Struct
 
 from cronstable.api import Host
-from cronstable_daemon.builtin.answers.node import OpenApiJson
 from cronstable_daemon.builtin.web.documents import openapi
 from cronstable_daemon.builtin.web.documents.encoding import dumps
 from cronstable_daemon.builtin.web.documents.node_load import NodeLoad
@@ -56,7 +55,8 @@ from cronstable_daemon.builtin.web.server.streams import StreamSender
 from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
 from cronstable_daemon.builtin.web.server.users import find_uid
 from cronstable_daemon.builtin.web.settings import WebSettings
-from cronstable_daemon.refusals.codes import Code
+from cronstable_daemon.http_api.node import OpenApiJson
+from cronstable_daemon.http_api.refusal_codes import Code
 
 MAX_BODY: Final = 64 * 1024
 """Maximum size of a request body in bytes. A larger body gets 413."""

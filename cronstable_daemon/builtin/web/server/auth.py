@@ -9,13 +9,13 @@ from dataclasses import dataclass, field, replace
 from aiohttp import web
 
 from cronstable.api import Host
-from cronstable_daemon.builtin.answers.common import RefusalJson
 from cronstable_daemon.builtin.web.server.locality import HostChecker, is_local, is_other_user_than_root
 from cronstable_daemon.builtin.web.server.responses import ApiError, fail
 from cronstable_daemon.builtin.web.server.throttled_warning import ThrottledWarning
 from cronstable_daemon.builtin.web.server.users import UserDirectory, find_uid
 from cronstable_daemon.builtin.web.settings import ALL_SCOPES, ANONYMOUS, CONTROL, STATE, VIEW, Token, normalize_origin
-from cronstable_daemon.refusals.codes import Code, Refusal
+from cronstable_daemon.http_api.common import RefusalJson
+from cronstable_daemon.http_api.refusal_codes import Code, Refusal
 
 TOKEN_HEADER = "X-Cronstable-Token"
 """Carries the token where a proxy uses ``Authorization`` for its own password."""

@@ -25,7 +25,6 @@ from cronstable.api import (
     drop_outranked,
     merge_rows,
 )
-from cronstable_daemon.builtin.answers.common import Answer, RefusalJson
 from cronstable_daemon.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
 from cronstable_daemon.builtin.web.documents.conditions import NAMED_JOBS, describe_left_out
 from cronstable_daemon.builtin.web.documents.encoding import dumps
@@ -41,7 +40,8 @@ from cronstable_daemon.builtin.web.server.responses import (
 )
 from cronstable_daemon.builtin.web.server.routes import Query, allow_text
 from cronstable_daemon.builtin.web.settings import WebSettings
-from cronstable_daemon.refusals.codes import Code, CodedJson, Refusal
+from cronstable_daemon.http_api.common import Answer, RefusalJson
+from cronstable_daemon.http_api.refusal_codes import Code, CodedJson, Refusal
 
 COMMAND_TIMEOUT: Final = 30.0
 """Seconds that a command may take before the request fails with 504."""

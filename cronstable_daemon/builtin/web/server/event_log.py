@@ -22,12 +22,12 @@ from cronstable.api import (
     Seconds,
     Verdict,
 )
-from cronstable_daemon.builtin.answers.common import Answer
-from cronstable_daemon.builtin.answers.events import ClusterEventJson, HelloJson, RemoteEventJson, ResetJson
 from cronstable_daemon.builtin.web.documents.cluster import SPREAD
 from cronstable_daemon.builtin.web.documents.events import describe_event
 from cronstable_daemon.builtin.web.limits.job_limit import JobLimit, hide_error
 from cronstable_daemon.builtin.web.server.streams import encode_event
+from cronstable_daemon.http_api.common import Answer
+from cronstable_daemon.http_api.events import ClusterEventJson, HelloJson, RemoteEventJson, ResetJson
 
 MAX_EVENTS: Final = 2_000
 """Number of events kept for clients that reconnect or fall behind."""

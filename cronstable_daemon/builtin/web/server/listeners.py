@@ -18,7 +18,6 @@ from aiohttp import web
 from msgspec import Struct
 
 from cronstable.api import Host, load_key_pair
-from cronstable_daemon.builtin.answers.user_socket import USER_SOCKET
 from cronstable_daemon.builtin.web.server.acceptor import Acceptor
 from cronstable_daemon.builtin.web.server.connection import Connection, UserConnection
 from cronstable_daemon.builtin.web.server.connection_limit import (
@@ -29,6 +28,7 @@ from cronstable_daemon.builtin.web.server.connection_limit import (
 )
 from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
 from cronstable_daemon.builtin.web.settings import Tcp, Tls, Unix, WebSettings
+from cronstable_daemon.http_api.user_socket import USER_SOCKET
 
 IO_TIMEOUT: Final = 10.0
 """Seconds allowed for reading certificates or binding a unix socket."""

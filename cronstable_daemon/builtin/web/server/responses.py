@@ -8,10 +8,10 @@ from typing import Final, NoReturn
 from aiohttp import web
 from msgspec import Struct
 
-from cronstable_daemon.builtin.answers.common import Answer, ErrorJson, RefusalJson
 from cronstable_daemon.builtin.web.documents.encoding import dumps
 from cronstable_daemon.builtin.web.server.routes import MAX_NUMBER
-from cronstable_daemon.refusals.codes import Code, Refusal
+from cronstable_daemon.http_api.common import Answer, ErrorJson, RefusalJson
+from cronstable_daemon.http_api.refusal_codes import Code, Refusal
 
 LAST_TIME: Final = 4_102_444_799
 """The end of 2099."""

@@ -45,7 +45,7 @@ class Route(Struct, frozen=True):
     """One HTTP method on one path. ``{name}`` in the path is a percent-encoded job name.
 
     ``codes`` omits the status codes that every route can return. ``response`` and ``body`` are types of the
-    package ``answers``. ``media`` lists the response types, the default first. A ``public`` route needs no token.
+    package ``http_api``. ``media`` lists the response types, the default first. A ``public`` route needs no token.
     """
 
     method: str

@@ -11,9 +11,9 @@ import anyio
 from aiohttp import web
 
 from cronstable.api import Clock, Seconds
-from cronstable_daemon.builtin.answers.common import Answer
 from cronstable_daemon.builtin.web.server.responses import fail
 from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
+from cronstable_daemon.http_api.common import Answer
 
 MAX_STREAMS: Final = 512
 PING_INTERVAL: Final = 15.0

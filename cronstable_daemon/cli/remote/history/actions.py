@@ -6,7 +6,6 @@ from typing import Final
 import click
 
 from cronstable.model.printable import format_names
-from cronstable_daemon.builtin.answers.actions import ActionJson, ActionsJson
 from cronstable_daemon.cli.remote.client import NodeClient, to_rows
 from cronstable_daemon.cli.remote.error_hints import warn_of_typos
 from cronstable_daemon.cli.remote.history.audit import INCOMPLETE
@@ -23,6 +22,7 @@ from cronstable_daemon.cli.terminal import (
     show_json,
     show_table,
 )
+from cronstable_daemon.http_api.actions import ActionJson, ActionsJson
 
 DEFAULT_COUNT: Final = 20
 COUNT_IN_PERIOD: Final = 1000

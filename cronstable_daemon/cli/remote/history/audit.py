@@ -7,7 +7,6 @@ from typing import Final, cast
 import click
 
 from cronstable.messages.report_text import CHAT_LINES
-from cronstable_daemon.builtin.answers.audit import AuditJobJson, AuditJson, JobBeginningJson, ToRepairJson
 from cronstable_daemon.cli.registry import FAILED, OK
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError, to_object, to_rows
 from cronstable_daemon.cli.remote.error_hints import fetch_suggestion
@@ -24,6 +23,7 @@ from cronstable_daemon.cli.remote.history.summing import has_outgrown_history
 from cronstable_daemon.cli.remote.node_options import EPILOG, JOB, node_options, tag_option
 from cronstable_daemon.cli.remote.selection import Selection
 from cronstable_daemon.cli.terminal import show_json
+from cronstable_daemon.http_api.audit import AuditJobJson, AuditJson, JobBeginningJson, ToRepairJson
 
 INCOMPLETE: Final = 3
 """The exit code if nothing is known to be undone, but the account has holes."""

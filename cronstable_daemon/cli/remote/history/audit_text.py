@@ -15,17 +15,6 @@ from cronstable.model.account import DISMISSED, TOO_OLD
 from cronstable.model.printable import format_count, format_names
 from cronstable.model.repairs import CHECK_FIRST, FORCE_RISK
 from cronstable.model.state_words import State
-from cronstable_daemon.builtin.answers.audit import (
-    AuditJson,
-    AuditSeriesJson,
-    BeginningJson,
-    CommandJson,
-    IncidentJson,
-    JobBeginningJson,
-    OmittedJson,
-    SpanJson,
-    ToRepairJson,
-)
 from cronstable_daemon.cli.remote.client import to_object, to_rows
 from cronstable_daemon.cli.remote.history.period import find_common_zone
 from cronstable_daemon.cli.remote.history.summing import (
@@ -44,6 +33,17 @@ from cronstable_daemon.cli.terminal import (
     format_table_time,
     format_time,
     sanitize,
+)
+from cronstable_daemon.http_api.audit import (
+    AuditJson,
+    AuditSeriesJson,
+    BeginningJson,
+    CommandJson,
+    IncidentJson,
+    JobBeginningJson,
+    OmittedJson,
+    SpanJson,
+    ToRepairJson,
 )
 
 type _FormatTime = Callable[[Moment, tzinfo | None], str]

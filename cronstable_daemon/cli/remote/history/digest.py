@@ -12,7 +12,6 @@ from msgspec import Struct
 from cronstable.messages.group_text import identify_error
 from cronstable.messages.report_text import CHAT_LINE_LENGTH, CHAT_LINES
 from cronstable.model.printable import format_count
-from cronstable_daemon.builtin.answers.audit import AuditSeriesJson, ToRepairJson
 from cronstable_daemon.cli.remote.client import to_object, to_rows
 from cronstable_daemon.cli.remote.history.audit_text import (
     INCOMPLETE_LIST,
@@ -25,6 +24,7 @@ from cronstable_daemon.cli.remote.history.audit_text import (
     format_series,
 )
 from cronstable_daemon.cli.terminal import format_time, sanitize
+from cronstable_daemon.http_api.audit import AuditSeriesJson, ToRepairJson
 
 REPAIR_ALL: Final = "cronstable rerun --to-repair"
 WHOLE_LIST: Final = "`cronstable audit --to-repair` has the whole list"

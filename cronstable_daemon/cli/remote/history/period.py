@@ -11,12 +11,12 @@ import click
 
 from cronstable.cron.lengths import parse_seconds
 from cronstable.model.clock import Seconds
-from cronstable_daemon.builtin.answers.common import Answer, ZonedJson
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.remote.client import NodeClient
 from cronstable_daemon.cli.remote.selection import Selection
 from cronstable_daemon.cli.remote.start_options import read_node_time
 from cronstable_daemon.cli.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
+from cronstable_daemon.http_api.common import Answer, ZonedJson
+from cronstable_daemon.http_api.jobs import JobJson
 
 DAY: Final = 86_400
 MAX_LENGTH: Final = 999_999_999

@@ -12,16 +12,6 @@ import click
 
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State, name_json_row
-from cronstable_daemon.builtin.answers.jobs import JobJson
-from cronstable_daemon.builtin.answers.runs import (
-    ActiveRunJson,
-    ListedActiveRunJson,
-    ListedRunJson,
-    RunListJson,
-    RunRowJson,
-    RunsJson,
-    StatsJson,
-)
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, build_job_path, to_object, to_rows
 from cronstable_daemon.cli.remote.error_lines import fetch_error_lines
 from cronstable_daemon.cli.remote.history.period import Bound, Query, build_period_query, fetch_period, period_options
@@ -51,6 +41,16 @@ from cronstable_daemon.cli.terminal import (
     is_terminal,
     sanitize,
     show_json,
+)
+from cronstable_daemon.http_api.jobs import JobJson
+from cronstable_daemon.http_api.runs import (
+    ActiveRunJson,
+    ListedActiveRunJson,
+    ListedRunJson,
+    RunListJson,
+    RunRowJson,
+    RunsJson,
+    StatsJson,
 )
 
 DEFAULT_COUNT: Final = 20

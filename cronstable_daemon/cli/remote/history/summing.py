@@ -8,8 +8,8 @@ from collections.abc import Container, Sequence
 
 from msgspec import Struct
 
-from cronstable_daemon.builtin.answers.audit import AuditJobJson, AuditJson, AuditSeriesJson, JobBeginningJson
 from cronstable_daemon.cli.remote.client import to_object, to_rows
+from cronstable_daemon.http_api.audit import AuditJobJson, AuditJson, AuditSeriesJson, JobBeginningJson
 
 type _Key = tuple[str, str | None]
 

@@ -17,7 +17,6 @@ from cronstable.model.policies import read_retry_policy
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import name_json_row
 from cronstable.system.clock import SystemClock
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.registry import FAILED, OK
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError, build_job_path
 from cronstable_daemon.cli.remote.date_check import check_period
@@ -41,6 +40,7 @@ from cronstable_daemon.cli.terminal import (
     is_terminal,
     sanitize,
 )
+from cronstable_daemon.http_api.jobs import JobJson
 
 MAX_PARALLEL: Final = 100
 INTERRUPTED: Final = 130

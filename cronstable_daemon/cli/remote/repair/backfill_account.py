@@ -7,13 +7,13 @@ from msgspec import Struct
 
 from cronstable.model.account import DISMISSED, Standing
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decoding import decode_as
-from cronstable_daemon.builtin.answers.audit import AuditJson, ParentCheckJson
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError, to_rows
 from cronstable_daemon.cli.remote.history.period import Query, fetch_period
 from cronstable_daemon.cli.remote.polling import may_pass
 from cronstable_daemon.cli.remote.start_options import read_time
 from cronstable_daemon.cli.terminal import sanitize
+from cronstable_daemon.http_api.audit import AuditJson, ParentCheckJson
+from cronstable_daemon.model.decoding import decode_as
 
 OTHER_SCHEDULE: Final = "other-schedule"
 PAGE: Final = 1000

@@ -11,14 +11,14 @@ from msgspec import Struct
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Json
-from cronstable_daemon.builtin.answers.actions import DrainedJson, StartedJson
-from cronstable_daemon.builtin.answers.jobs import JobJson
-from cronstable_daemon.builtin.answers.runs import RunRowJson, RunsJson
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
 from cronstable_daemon.cli.remote.polling import may_pass
 from cronstable_daemon.cli.remote.repair.backfill_rules import SETTLE_TIME, Run, RunTracker
 from cronstable_daemon.cli.remote.waiting import format_result
 from cronstable_daemon.cli.schedule_tools import format_rfc3339
+from cronstable_daemon.http_api.actions import DrainedJson, StartedJson
+from cronstable_daemon.http_api.jobs import JobJson
+from cronstable_daemon.http_api.runs import RunRowJson, RunsJson
 
 MAX_ROWS: Final = 10_000
 """The most rows of a history that the API returns."""

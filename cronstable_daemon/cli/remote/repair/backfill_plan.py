@@ -13,11 +13,6 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 from cronstable.model.policies import read_retry_policy
 from cronstable.model.runs import INTERRUPTED, Params
-from cronstable_daemon.builtin.answers.audit import ParentCheckJson
-from cronstable_daemon.builtin.answers.jobs import DefinitionsJson, JobJson
-from cronstable_daemon.builtin.answers.node import StateJson
-from cronstable_daemon.builtin.answers.parent_checks import HIDDEN, MET, NEEDLESS, judge_parent
-from cronstable_daemon.builtin.answers.runs import RunRowJson
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_daemon.cli.remote.param_options import read_param_options
 from cronstable_daemon.cli.remote.repair.backfill_account import OTHER_SCHEDULE, Account, Judged
@@ -25,6 +20,11 @@ from cronstable_daemon.cli.remote.repair.backfill_driver import MAX_ROWS, fetch_
 from cronstable_daemon.cli.remote.repair.backfill_rules import RunTracker
 from cronstable_daemon.cli.remote.start_options import read_time
 from cronstable_daemon.cli.terminal import sanitize
+from cronstable_daemon.http_api.audit import ParentCheckJson
+from cronstable_daemon.http_api.jobs import DefinitionsJson, JobJson
+from cronstable_daemon.http_api.node import StateJson
+from cronstable_daemon.http_api.parent_checks import HIDDEN, MET, NEEDLESS, judge_parent
+from cronstable_daemon.http_api.runs import RunRowJson
 
 MAX_OCCURRENCES: Final = 5000
 """The most occurrences in a range. Each run takes an idempotency key, and a store holds about 9,000."""

@@ -10,14 +10,14 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.model.clock import EpochSeconds, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.policies import RetryPolicy
 from cronstable.model.results import find_result, is_done, select_rows
 from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger, find_own_exit_code
-from cronstable_daemon.builtin.answers.jobs import JobJson
-from cronstable_daemon.builtin.answers.runs import ActiveRunJson, RunRowJson
 from cronstable_daemon.cli.remote.client import to_object, to_rows
 from cronstable_daemon.cli.remote.start_options import read_time
+from cronstable_daemon.http_api.jobs import JobJson
+from cronstable_daemon.http_api.runs import ActiveRunJson, RunRowJson
+from cronstable_daemon.model.decoding import decode_as
 
 SETTLE_TIME: Final[Seconds] = 3.0
 """How long a start may take to show in the documents of every node."""

@@ -10,8 +10,6 @@ import click
 
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_daemon.builtin.answers.actions import DismissedJson
-from cronstable_daemon.builtin.answers.audit import ConfirmPlanJson, PlannedConfirmationJson
 from cronstable_daemon.cli.registry import FAILED, OK
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
 from cronstable_daemon.cli.remote.history.audit import INCOMPLETE
@@ -19,6 +17,8 @@ from cronstable_daemon.cli.remote.history.period import Query, find_common_zone
 from cronstable_daemon.cli.remote.overlap import Declined
 from cronstable_daemon.cli.remote.repair.listed_plans import choose_exit_code, fetch_plan, format_plan, name_span
 from cronstable_daemon.cli.terminal import sanitize, show_json
+from cronstable_daemon.http_api.actions import DismissedJson
+from cronstable_daemon.http_api.audit import ConfirmPlanJson, PlannedConfirmationJson
 
 PATH: Final = "/audit/confirm-plan"
 

@@ -10,10 +10,6 @@ import click
 
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_daemon.builtin.answers.actions import DismissedJson
-from cronstable_daemon.builtin.answers.audit import AuditJobJson, AuditJson
-from cronstable_daemon.builtin.answers.common import ZonedJson
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.registry import OK
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, build_job_path, to_rows
 from cronstable_daemon.cli.remote.date_check import check_period, resolve_moment
@@ -27,6 +23,10 @@ from cronstable_daemon.cli.remote.start_options import read_node_time
 from cronstable_daemon.cli.remote.time_of_day import get_job_zone, parse_moment, parse_range
 from cronstable_daemon.cli.schedule_tools import format_rfc3339
 from cronstable_daemon.cli.terminal import format_time, sanitize, show_json
+from cronstable_daemon.http_api.actions import DismissedJson
+from cronstable_daemon.http_api.audit import AuditJobJson, AuditJson
+from cronstable_daemon.http_api.common import ZonedJson
+from cronstable_daemon.http_api.jobs import JobJson
 
 YEAR: Final = 365 * DAY
 

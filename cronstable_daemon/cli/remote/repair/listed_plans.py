@@ -4,12 +4,12 @@ from collections.abc import Iterator, Sequence
 from datetime import tzinfo
 from typing import Final
 
-from cronstable_daemon.builtin.answers.audit import ConfirmPlanJson, PlanJson, RepairPlanJson, SpanJson
 from cronstable_daemon.cli.registry import FAILED, OK
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError
 from cronstable_daemon.cli.remote.history.audit import INCOMPLETE
 from cronstable_daemon.cli.remote.history.period import Query, fetch_period
 from cronstable_daemon.cli.terminal import convert_times, format_time, sanitize
+from cronstable_daemon.http_api.audit import ConfirmPlanJson, PlanJson, RepairPlanJson, SpanJson
 
 MAX_LINES: Final = 40
 """The most lines of each part of a plan that is not shown whole."""

@@ -8,9 +8,6 @@ import click
 from msgspec import Struct
 
 from cronstable.model.job import Json
-from cronstable_daemon.builtin.answers.actions import RerunBatchJson, RerunsJson
-from cronstable_daemon.builtin.answers.common import Answer
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.registry import FAILED, OK
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_daemon.cli.remote.date_check import resolve_moment
@@ -37,6 +34,9 @@ from cronstable_daemon.cli.remote.start_options import read_node_time
 from cronstable_daemon.cli.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 from cronstable_daemon.cli.schedule_tools import format_rfc3339
 from cronstable_daemon.cli.terminal import is_terminal, sanitize, show_json
+from cronstable_daemon.http_api.actions import RerunBatchJson, RerunsJson
+from cronstable_daemon.http_api.common import Answer
+from cronstable_daemon.http_api.jobs import JobJson
 
 
 class RerunOptions(Struct, frozen=True):

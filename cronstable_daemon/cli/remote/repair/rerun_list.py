@@ -8,9 +8,6 @@ from typing import Final
 import click
 
 from cronstable.model.printable import format_count, format_names
-from cronstable_daemon.builtin.answers.actions import RerunRowJson
-from cronstable_daemon.builtin.answers.audit import PlannedRepairJson, RepairPlanJson, RerunKeyJson
-from cronstable_daemon.builtin.answers.requests import RerunOccurrenceJson, RerunStepJson
 from cronstable_daemon.cli.registry import OK
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError
 from cronstable_daemon.cli.remote.history.period import find_common_zone
@@ -26,6 +23,9 @@ from cronstable_daemon.cli.remote.repair.rerun_plans import (
 from cronstable_daemon.cli.remote.repair.rerun_selection import MAX_JOBS
 from cronstable_daemon.cli.remote.selection import Selection
 from cronstable_daemon.cli.terminal import format_time, sanitize, show_json
+from cronstable_daemon.http_api.actions import RerunRowJson
+from cronstable_daemon.http_api.audit import PlannedRepairJson, RepairPlanJson, RerunKeyJson
+from cronstable_daemon.http_api.requests import RerunOccurrenceJson, RerunStepJson
 
 PATH: Final = "/audit/repair-plan"
 QUEUES_AT_ONCE: Final = 20

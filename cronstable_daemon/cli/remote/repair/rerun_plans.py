@@ -11,7 +11,12 @@ from cronstable.model.decision import Reason
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State
-from cronstable_daemon.builtin.answers.actions import (
+from cronstable_daemon.cli.remote.client import NodeClient, NodeError, to_rows
+from cronstable_daemon.cli.remote.polling import poll
+from cronstable_daemon.cli.remote.refusals import word_refusal
+from cronstable_daemon.cli.remote.repair.step_client import StepClient
+from cronstable_daemon.cli.terminal import format_time, sanitize
+from cronstable_daemon.http_api.actions import (
     RefusedRerunJson,
     RerunBatchJson,
     RerunItemJson,
@@ -20,13 +25,8 @@ from cronstable_daemon.builtin.answers.actions import (
     RerunsJson,
     RerunTargetJson,
 )
-from cronstable_daemon.builtin.answers.requests import RerunStepJson
-from cronstable_daemon.builtin.answers.rerun_steps import follow
-from cronstable_daemon.cli.remote.client import NodeClient, NodeError, to_rows
-from cronstable_daemon.cli.remote.polling import poll
-from cronstable_daemon.cli.remote.refusals import word_refusal
-from cronstable_daemon.cli.remote.repair.step_client import StepClient
-from cronstable_daemon.cli.terminal import format_time, sanitize
+from cronstable_daemon.http_api.requests import RerunStepJson
+from cronstable_daemon.http_api.rerun_steps import follow
 
 MAX_POLL: Final[Seconds] = 5.0
 """The longest pause between two dry runs, which cost the leader more than other polls."""

@@ -7,13 +7,13 @@ from typing import Final
 import click
 
 from cronstable.model.job import Json
-from cronstable_daemon.builtin.answers.jobs import JobJson
 from cronstable_daemon.cli.remote.client import NodeClient, UnknownJobs, to_rows
 from cronstable_daemon.cli.remote.date_check import resolve_moment
 from cronstable_daemon.cli.remote.selection import Selection
 from cronstable_daemon.cli.remote.start_options import read_node_time
 from cronstable_daemon.cli.remote.time_of_day import TimeArgument
 from cronstable_daemon.cli.schedule_tools import format_rfc3339
+from cronstable_daemon.http_api.jobs import JobJson
 
 MAX_JOBS: Final = 200
 

@@ -3,11 +3,11 @@
 from typing import Final, cast
 
 from cronstable.model.job import Json
-from cronstable_daemon.builtin.answers.actions import RerunProgressJson
-from cronstable_daemon.builtin.answers.requests import RerunStepJson
-from cronstable_daemon.builtin.answers.rerun_steps import read_cursor
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError
 from cronstable_daemon.cli.remote.polling import may_pass
+from cronstable_daemon.http_api.actions import RerunProgressJson
+from cronstable_daemon.http_api.requests import RerunStepJson
+from cronstable_daemon.http_api.rerun_steps import read_cursor
 
 PATH: Final = "/rerun/step"
 MAX_FAILURES: Final = 20

@@ -8,7 +8,7 @@ from msgspec import Struct
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.open_run import OpenRun
+from cronstable_daemon.model.open_run import OpenRun
 
 STORE_UNAVAILABLE: Final = Decision(
     Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "concurrencyPolicy"})

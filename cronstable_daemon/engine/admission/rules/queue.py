@@ -28,7 +28,6 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job, is_every_node
 from cronstable.model.job_names import JobNames
 from cronstable.model.job_rules import NO_RULES, JobRules
-from cronstable.model.open_run import OpenRun
 from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import Trigger
 from cronstable_daemon.engine.admission.rules.elsewhere import (
@@ -43,6 +42,7 @@ from cronstable_daemon.engine.admission.rules.statuses import ParentStatusTracke
 from cronstable_daemon.engine.admission.rules.view import View
 from cronstable_daemon.engine.admission.rules.waiter import PoolQueue, Topic, Waiter, match_parents
 from cronstable_daemon.engine.claims.values import NOTE_POLL_INTERVAL
+from cronstable_daemon.model.open_run import OpenRun
 
 REVIEW_INTERVAL: Final[Seconds] = 10.0
 """How often the rules are asked again although nothing has changed. It bounds the effect of a stepped clock."""

@@ -11,7 +11,6 @@ from typing import Final, Protocol
 
 from msgspec import Struct, structs
 
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
@@ -36,6 +35,7 @@ from cronstable_daemon.engine.claims.rules.types import (
     WaitingInLauncher,
 )
 from cronstable_daemon.engine.occurrences.ranges import TimeRange
+from cronstable_daemon.model.attempt import Attempt, Cause
 
 LAUNCH_BATCH_SIZE: Final = 16
 """Maximum number of claims that are launched at the same time."""

@@ -9,7 +9,6 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import RunKey, Trigger
 from cronstable_daemon.engine.claims.rules.handover import Handover
 from cronstable_daemon.engine.claims.rules.handover_notes import RunResult
@@ -17,6 +16,7 @@ from cronstable_daemon.engine.claims.rules.log import FLUSH_AFTER, collect_own_r
 from cronstable_daemon.engine.claims.rules.metadata import LoggedOutbox, read_forgotten
 from cronstable_daemon.engine.claims.rules.results import ResultTracker
 from cronstable_daemon.engine.claims.rules.types import ClaimState, Ledger, OpenClaim, RunKind, Start, SweepResult
+from cronstable_daemon.model.open_run import Fate, OpenRun
 
 RESULT_ANNOUNCEMENTS: Final = 30
 """The number of refreshes of a handover note that list a result. A leader reads the notes several times meanwhile."""

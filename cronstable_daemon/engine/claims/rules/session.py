@@ -13,7 +13,6 @@ from cronstable.model.decision import ROLLED_BACK, Reason
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
 from cronstable.model.lease import Appended, Full, HeldTerm
-from cronstable.model.open_run import OpenRun
 from cronstable_daemon.engine.claims.rules import clocks
 from cronstable_daemon.engine.claims.rules import log as claim_log
 from cronstable_daemon.engine.claims.rules.gaps import GapTracker, read_backlog
@@ -53,6 +52,7 @@ from cronstable_daemon.engine.claims.rules.types import (
 )
 from cronstable_daemon.engine.claims.rules.waits import WaitTracker
 from cronstable_daemon.engine.claims.rules.withdrawn import WithdrawnJobTracker
+from cronstable_daemon.model.open_run import OpenRun
 
 SWEEP_INTERVAL: Final[Seconds] = 1.0
 MAX_SWEEP_INTERVAL: Final[Seconds] = 5.0

@@ -10,7 +10,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.cron.edits import has_new_rules
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
@@ -18,6 +17,7 @@ from cronstable.model.job import Job, is_every_node
 from cronstable.model.policies import ConcurrencyPolicy, OnMissed
 from cronstable_daemon.engine.claims.rules.metadata import list_backlog
 from cronstable_daemon.engine.claims.rules.types import KnownSince, Ledger, Skip, Start, SweepResult
+from cronstable_daemon.model.schedule_edits import has_new_rules
 
 SHORTEST_WINDOW: Final = 60.0
 HANDOVERS_PER_WINDOW: Final = 3

@@ -8,8 +8,8 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
+from cronstable_daemon.model.decoding import decode_as
 
 PROTECTED_MARK: Final = "-protected"
 """Ends the id of a protected pause."""

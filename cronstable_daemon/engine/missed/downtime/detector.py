@@ -4,7 +4,6 @@ from functools import partial
 
 from attrs import define
 
-from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import Wakeup
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.missed.catch_up import CatchUp
@@ -16,6 +15,7 @@ from cronstable_daemon.engine.missed.history_reader import HistoryReader
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.missed.missed import MissedRuns
+from cronstable_daemon.system.concurrency import for_each
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

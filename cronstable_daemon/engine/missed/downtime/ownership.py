@@ -11,12 +11,12 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import SILENT_SKIPS, Verdict
 from cronstable.model.job import Job
-from cronstable.system.concurrency import for_each
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable_daemon.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.system.concurrency import for_each
 
 POLL_INTERVAL: Final[Seconds] = 1.0
 IDLE_INTERVAL: Final[Seconds] = 15.0

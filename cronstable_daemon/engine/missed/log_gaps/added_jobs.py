@@ -8,7 +8,6 @@ from collections.abc import Iterable, Sequence
 from attrs import define
 
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job
 from cronstable.plugin.contract.host import Host
 from cronstable_daemon.engine.claims.open_log import OpenLog
@@ -20,6 +19,7 @@ from cronstable_daemon.engine.occurrences.frequency import is_more_than_hourly
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.job_versions import JobVersions
 from cronstable_daemon.engine.state.rules.rollouts import ROLLOUT_TIME
+from cronstable_daemon.model.decoding import decode_as
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

@@ -10,7 +10,7 @@ from cronstable_daemon.engine.claims.open_gaps import OpenGaps
 from cronstable_daemon.engine.claims.open_log import OpenLog
 from cronstable_daemon.engine.claims.values import Gap, GapKind
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.journal.observer import Observers, RunObserver
+from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.missed.beginning import HistoryBeginning
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.log_gaps.decider import is_rolled_back

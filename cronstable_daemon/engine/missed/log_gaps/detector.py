@@ -8,14 +8,13 @@ from attrs import define
 from msgspec import to_builtins
 
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.system.wakeup import Wakeup
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.open_gaps import OpenGaps
 from cronstable_daemon.engine.claims.open_log import OpenLog
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.missed.last_leader import LastLeader
 from cronstable_daemon.engine.missed.log_gaps.closer import LogGapCloser
 from cronstable_daemon.engine.missed.log_gaps.decider import is_rolled_back
@@ -27,6 +26,7 @@ from cronstable_daemon.engine.missed.missed import MissedRuns
 from cronstable_daemon.engine.missed.rules.schedules import WEEK, ScheduleRecord
 from cronstable_daemon.engine.missed.term_checkpoints import TermCheckpoints
 from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.model.decoding import decode_as
 
 POLL_INTERVAL: Final[Seconds] = 1.0
 IDLE_INTERVAL: Final[Seconds] = 15.0

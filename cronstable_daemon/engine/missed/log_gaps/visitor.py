@@ -9,7 +9,6 @@ from attrs import define
 from cronstable.config.zones import find_zone
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Job
-from cronstable.system.concurrency import for_each
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.open_gaps import OpenGaps
 from cronstable_daemon.engine.claims.values import Gap, GapKind, Leftover
@@ -26,6 +25,7 @@ from cronstable_daemon.engine.missed.term_checkpoints import TermCheckpoints
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence, span
 from cronstable_daemon.engine.state.client import StateClient
+from cronstable_daemon.system.concurrency import for_each
 
 BACKLOG_TIMEOUT: Final[Seconds] = 900.0
 """How long a gap waits for a full backlog that does not shrink. What does not fit is then missed."""

@@ -8,11 +8,11 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job, Json, is_every_node
 from cronstable_daemon.engine.missed.rules.schedules import ScheduleRecord
 from cronstable_daemon.engine.occurrences.ranges import TimeRange
+from cronstable_daemon.model.decoding import decode_as
 
 ID_BYTES: Final = 5
 MAX_JOBS: Final = 120_000

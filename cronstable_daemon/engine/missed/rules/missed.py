@@ -9,11 +9,11 @@ from msgspec import Struct, field
 
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job, Json
 from cronstable.model.policies import OnMissed
 from cronstable_daemon.engine.occurrences.ranges import Stretch, TimeRange, clip, list_stretches, subtract
+from cronstable_daemon.model.decoding import decode_as
 
 MAX_CLOCK_SKEW: Final[Seconds] = 60.0
 """A checkpoint that is further in the future comes from a wrong clock, and is ignored."""

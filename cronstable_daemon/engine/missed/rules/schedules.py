@@ -11,7 +11,6 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from cronstable.cron.edits import find_common, list_excluded
 from cronstable.cron.expression import Schedule
 from cronstable.cron.lint import get_zone_name
 from cronstable.model.clock import EpochSeconds
@@ -19,6 +18,7 @@ from cronstable.model.fingerprint import identify_schedule, read_schedule
 from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, clip, subtract
+from cronstable_daemon.model.schedule_edits import find_common, list_excluded
 
 NAME_DIGITS: Final = 8
 WEEK: Final = 7 * 86_400

@@ -5,10 +5,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.runs import Params
 from cronstable_daemon.engine.retry.rules.records import FailedRun, Handoff, OpenRecord, PlannedAttempt, get_writer
+from cronstable_daemon.model.decoding import decode_as
 
 PREFIX: Final = "retry/"
 

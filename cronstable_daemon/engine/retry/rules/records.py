@@ -14,9 +14,9 @@ from msgspec import Meta, Struct, field
 from msgspec.structs import astuple
 
 from cronstable.model.clock import EpochSeconds, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger
+from cronstable_daemon.model.decoding import decode_as
 
 REASON_LENGTH: Final = 120
 """The number of characters that are kept of the reason why a run failed."""

@@ -7,7 +7,6 @@ from typing import Final
 from attrs import define
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.system.background_tasks import BackgroundTasks
 from cronstable_daemon.engine.retry.ends import ReportFailure
 from cronstable_daemon.engine.retry.entries import RetryEntries
 from cronstable_daemon.engine.retry.record_log import RetryLog
@@ -16,6 +15,7 @@ from cronstable_daemon.engine.retry.rules.records import Handoff, PlannedAttempt
 from cronstable_daemon.engine.retry.saved.saving import SavedRetries
 from cronstable_daemon.engine.retry.saved.states import PendingWrite, RetryState, SavedRetry
 from cronstable_daemon.engine.scope import JobScopes
+from cronstable_daemon.system.background_tasks import BackgroundTasks
 
 LOCK_RETRY_DELAY: Final[Seconds] = 1.0
 LOCK_TRIES: Final = 35

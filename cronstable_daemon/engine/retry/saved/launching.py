@@ -6,7 +6,6 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.system.background_tasks import BackgroundTasks
 from cronstable_daemon.engine.retry.earlier_starts import EarlierStarts, Trace
 from cronstable_daemon.engine.retry.entries import RetryEntries
 from cronstable_daemon.engine.retry.record_log import RetryLog
@@ -22,6 +21,7 @@ from cronstable_daemon.engine.retry.rules.records import Settled, SettleReason
 from cronstable_daemon.engine.retry.saved.closing import RetryClosing
 from cronstable_daemon.engine.retry.saved.saving import SavedRetries
 from cronstable_daemon.engine.retry.saved.states import RetryState, SavedRetry
+from cronstable_daemon.system.background_tasks import BackgroundTasks
 
 type HandleVerdict = Callable[[LaunchVerdict], None]
 

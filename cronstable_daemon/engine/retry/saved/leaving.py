@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from cronstable.model.clock import Clock
 from cronstable.model.policies import ClusterPolicy
-from cronstable.system.background_tasks import BackgroundTasks
 from cronstable_daemon.engine.retry.ends import ReportFailure
 from cronstable_daemon.engine.retry.entries import RetryEntries
 from cronstable_daemon.engine.retry.record_log import RetryLog
@@ -18,6 +17,7 @@ from cronstable_daemon.engine.retry.saved.closing import LOCK_RETRY_DELAY, Retry
 from cronstable_daemon.engine.retry.saved.saving import STORE_RETRY_DELAY, SavedRetries
 from cronstable_daemon.engine.retry.saved.states import PendingWrite, RetryState, SavedRetry
 from cronstable_daemon.engine.scope import JobScopes, OtherRetry
+from cronstable_daemon.system.background_tasks import BackgroundTasks
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

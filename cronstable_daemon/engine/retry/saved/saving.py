@@ -12,8 +12,6 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
-from cronstable.system.background_tasks import BackgroundTasks
-from cronstable.system.bounded_dict import BoundedDict
 from cronstable_daemon.engine.retry.entries import RetryEntries
 from cronstable_daemon.engine.retry.record_log import RetryLog
 from cronstable_daemon.engine.retry.rules.edits import find_line_key, is_pinned
@@ -28,6 +26,8 @@ from cronstable_daemon.engine.retry.rules.records import (
 from cronstable_daemon.engine.retry.rules.sequence import RetrySequence
 from cronstable_daemon.engine.retry.saved.states import PendingWrite, RetryState, SavedRetry
 from cronstable_daemon.engine.scope import JobScopes
+from cronstable_daemon.system.background_tasks import BackgroundTasks
+from cronstable_daemon.system.bounded_dict import BoundedDict
 
 STORE_RETRY_DELAY: Final[Seconds] = 5.0
 LOG_CHECKS: Final[Sequence[Seconds]] = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)

@@ -9,7 +9,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
 from cronstable.system.wakeup import EventWakeup
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 
 SCAN_INTERVAL: Final[Seconds] = 55.0
 """The average time between two listings of the jobs that have stored retries."""

@@ -9,7 +9,7 @@ from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import RunRecord
 from cronstable_daemon.engine.claims.outbox_store import OutboxStore
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.retry.earlier_starts import EarlierStarts
 from cronstable_daemon.engine.retry.ends import RetryEnds
 from cronstable_daemon.engine.retry.manager import RetryManager

@@ -9,7 +9,6 @@ from attrs import define
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import Rng
-from cronstable.system.concurrency import for_each
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.retry.record_log import RetryLog, get_retry_stream
 from cronstable_daemon.engine.retry.scan.agenda import RETRY_DELAY, SCAN_INTERVAL, ScanAgenda
@@ -18,6 +17,7 @@ from cronstable_daemon.engine.retry.scan.other_names import OtherNames
 from cronstable_daemon.engine.retry.scan.restore import RetryRestore
 from cronstable_daemon.engine.retry.scan.takeover import RetryTakeover
 from cronstable_daemon.engine.scope import JobScopes, OtherRetry
+from cronstable_daemon.system.concurrency import for_each
 
 JITTER: Final = 0.1
 LONGEST_OVERLAP: Final[Seconds] = 3600.0

@@ -13,7 +13,7 @@ from cronstable.model.job import Job
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunRecord
 from cronstable_daemon.engine.claims.client import ClaimLogClient
-from cronstable_daemon.engine.journal.active import ActiveRuns
+from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.retry.earlier_starts import EarlierStarts
 from cronstable_daemon.engine.retry.entries import RetryEntries
 from cronstable_daemon.engine.retry.rules.decisions import has_no_row

@@ -6,9 +6,9 @@ from typing import Final
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, JobOptions
-from cronstable.model.open_run import needs_repeat
 from cronstable.model.policies import WROTE_TO_STDERR
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord
+from cronstable_daemon.model.open_run import needs_repeat
 
 STOP_EXIT_CODES: Final = frozenset({-2, -3, -15, 128 + 2, 128 + 3, 128 + 15})
 """The exit codes of a process that a stop signal has ended, and of a shell whose command it has ended."""

@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from cronstable.model.error_line import MAX_ERROR_LENGTH
 from cronstable.model.printable import strip_controls
-from cronstable_daemon.engine.journal.capture import CONTEXT_BYTES, Masking
+from cronstable_daemon.engine.memory.capture import CONTEXT_BYTES, Masking
 
 MAX_LINE_BYTES: Final = 1 << 20
 """How much of the matching line is kept. The mask must see the whole of a secret that begins in the shown part."""

@@ -11,8 +11,8 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.model.clock import Instant, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
+from cronstable_daemon.model.decoding import decode_as
 
 BOOT_ID_PATH: Final = "/proc/sys/kernel/random/boot_id"
 """The Linux file with a UUID that changes at each boot. All containers on a machine see the same value."""

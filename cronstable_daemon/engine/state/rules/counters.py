@@ -8,9 +8,9 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, field
 from msgspec.structs import asdict
 
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.metrics import Histogram, JobMetrics
+from cronstable_daemon.model.decoding import decode_as
 
 SHARD_COUNT: Final = 16
 """The number of counter streams. One record for 10,000 jobs would be too large, and few jobs change at a time."""

@@ -10,10 +10,10 @@ from typing import Annotated, Final
 import msgspec.json
 from msgspec import Meta, Struct
 
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger
-from cronstable_daemon.engine.journal.rules.row_order import order_stored
+from cronstable_daemon.engine.memory.rules.row_order import order_stored
+from cronstable_daemon.model.decoding import decode_as
 
 SCHEMA_VERSION: Final = "v1"
 MAX_RECORD_BYTES: Final = 1 << 20

@@ -6,11 +6,11 @@ from typing import Final
 
 from msgspec import to_builtins
 
-from cronstable.model.decoding import decode_as
 from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Json
 from cronstable.model.runs import RunRecord, rank_certainty
 from cronstable_daemon.engine.state.rules.records import decode_run, encode_run
+from cronstable_daemon.model.decoding import decode_as
 
 ROW: Final = "row/"
 REPORT: Final = "report/"

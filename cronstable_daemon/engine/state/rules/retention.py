@@ -14,10 +14,10 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable_daemon.engine.state.rules.counters import SHARD_COUNT
 from cronstable_daemon.engine.state.rules.records import make_stream_name
+from cronstable_daemon.model.decoding import decode_as
 
 MANIFEST_INTERVAL: Final[Seconds] = 6 * 3600.0
 MAX_MANIFEST_GAP: Final[Seconds] = 24 * 3600.0

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from cronstable.election.rules.lease import clamp_ttl, compute_dead_time
 from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.model.clock import Instant, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
+from cronstable_daemon.model.decoding import decode_as
 
 MIN_SLOT_TTL: Final[Seconds] = 5.0
 """The minimum of ``state.slotTtlSeconds``."""

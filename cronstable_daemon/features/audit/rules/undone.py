@@ -14,7 +14,7 @@ from cronstable.model.job import Job
 from cronstable.model.job_state import CLOSING
 from cronstable.model.results import ends_work
 from cronstable.model.runs import RowKind, RunRecord
-from cronstable_daemon.engine.journal.rules.row_order import TOLERANCE
+from cronstable_daemon.engine.memory.rules.row_order import TOLERANCE
 
 _UNSETTLED: Final = (Standing.NOT_DONE, Standing.UNKNOWN)
 _HARMLESS: Final = CLOSING | {RowKind.LEFT_OUT, RowKind.NOT_HERE, RowKind.NOTHING_TO_DO}

@@ -6,13 +6,13 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.model.decoding import decode_as
 from cronstable.model.job_names import JobNames
 from cronstable.plugin.contract.state_store import HasPages, StateStore, StoredRecord
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.output_archive import ArchivedRun
 from cronstable_daemon.engine.state.queue_writer import NoAnswer
 from cronstable_daemon.engine.state.rules.records import decode, make_stream_name
+from cronstable_daemon.model.decoding import decode_as
 
 FIRST_RECORDS: Final = 4
 

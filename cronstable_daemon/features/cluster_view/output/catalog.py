@@ -11,7 +11,7 @@ from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.log_store import StoredLog
-from cronstable_daemon.engine.journal.log_stores import LogStores
+from cronstable_daemon.engine.memory.log_stores import LogStores
 from cronstable_daemon.engine.state.output_archive import ArchivedRun
 from cronstable_daemon.features.cluster_view.output.archive_reader import ArchiveReader
 from cronstable_daemon.features.cluster_view.output.remote_copies import RemoteCopies

@@ -15,8 +15,8 @@ from cronstable.model.runs import Line, RunRecord
 from cronstable.plugin.contract.cluster_runs import RunLog
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.log_store import StoredLog
-from cronstable_daemon.engine.journal.log_stores import LogStores
-from cronstable_daemon.engine.journal.recent_output import LiveLog, RecentOutput
+from cronstable_daemon.engine.memory.log_stores import LogStores
+from cronstable_daemon.engine.memory.recent_output import LiveLog, RecentOutput
 from cronstable_daemon.engine.state.output_archive import ArchivedRun
 from cronstable_daemon.features.cluster_view.output.messages import AskOutput
 

@@ -15,7 +15,7 @@ from cronstable.model.runs import Line
 from cronstable.plugin.contract.cluster_runs import OutputPage, RunLog
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.log_store import StoredLog
-from cronstable_daemon.engine.journal.log_stores import LogStores
+from cronstable_daemon.engine.memory.log_stores import LogStores
 from cronstable_daemon.features.cluster_view.output.log_copies import NO_LOG, join, pick
 from cronstable_daemon.features.cluster_view.output.messages import AskLogs, AskOutput, LogList
 from cronstable_daemon.features.cluster_view.requests.messenger import Messenger

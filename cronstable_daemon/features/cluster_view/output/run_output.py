@@ -20,9 +20,8 @@ from cronstable.model.runs import Line
 from cronstable.plugin.contract.cluster_runs import OutputPage, RunLog
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.log_store import StoredLog
-from cronstable.system.bounded_dict import BoundedDict
-from cronstable_daemon.engine.journal.log_stores import LogStores
-from cronstable_daemon.engine.journal.recent_output import truncate_line
+from cronstable_daemon.engine.memory.log_stores import LogStores
+from cronstable_daemon.engine.memory.recent_output import truncate_line
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.features.cluster_view.output.archive_reader import ArchiveReader
 from cronstable_daemon.features.cluster_view.output.catalog import LogCatalog
@@ -32,6 +31,7 @@ from cronstable_daemon.features.cluster_view.output.remote_copies import LINE_WA
 from cronstable_daemon.features.cluster_view.own_work import OwnWork
 from cronstable_daemon.features.cluster_view.rules.messages import PAGE_BYTES, encode, take_page
 from cronstable_daemon.features.cluster_view.runs.replica import Replica
+from cronstable_daemon.system.bounded_dict import BoundedDict
 
 FOLLOW_INTERVAL: Final[Seconds] = 0.3
 COLLECT_TIME: Final[Seconds] = 0.02

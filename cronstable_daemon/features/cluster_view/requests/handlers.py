@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from cronstable.model.decoding import decode_as
 from cronstable_daemon.features.cluster_view.rules.messages import decode, encode
+from cronstable_daemon.model.decoding import decode_as
 
 type Handler[R: Struct] = Callable[[R], Awaitable[object]]
 

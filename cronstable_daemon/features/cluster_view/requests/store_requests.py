@@ -14,7 +14,6 @@ from attrs import define
 from msgspec import Struct, to_builtins
 
 from cronstable.model.clock import Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.host import Host
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.state.client import Conflict, StateClient, Stored
@@ -25,6 +24,7 @@ from cronstable_daemon.features.cluster_view.runs.channels import ChannelSelecto
 from cronstable_daemon.features.cluster_view.runs.listening import AFTER_REQUEST, ListeningWindow
 from cronstable_daemon.features.cluster_view.runs.replica import Replica
 from cronstable_daemon.features.cluster_view.runs.store_feed import KEPT, StoreFeed
+from cronstable_daemon.model.decoding import decode_as
 
 STREAM: Final = "fleet/requests"
 ANSWERS: Final = "fleet/answers"

@@ -13,7 +13,7 @@ from cronstable.model.decision import ELECTION_SKIPS
 from cronstable.model.job_state import drop_settled, judge_job, select_deciding
 from cronstable.model.results import LastRun, drop_outranked, update_last_run
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, merge_rows
-from cronstable_daemon.engine.journal.rules.row_order import order_stored
+from cronstable_daemon.engine.memory.rules.row_order import order_stored
 from cronstable_daemon.engine.occurrences.ranges import TimeRange
 
 ROWS_KEPT: Final = 20

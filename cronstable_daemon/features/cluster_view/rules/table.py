@@ -10,7 +10,7 @@ from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.job import Json
 from cronstable.model.job_names import JobNames
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
-from cronstable_daemon.engine.journal.rules.row_order import set_back
+from cronstable_daemon.engine.memory.rules.row_order import set_back
 from cronstable_daemon.engine.state.rules.records import decode_run, encode_run
 from cronstable_daemon.features.cluster_view.rules.merging import (
     NOT_SHARED,

@@ -11,7 +11,6 @@ from msgspec import Struct, structs
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.cluster_runs import PeerExchange
-from cronstable.system.shared_call import SharedCall, Work
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.features.cluster_view.rules.messages import (
     AskRuns,
@@ -24,6 +23,7 @@ from cronstable_daemon.features.cluster_view.rules.messages import (
     encode,
 )
 from cronstable_daemon.features.cluster_view.runs.replica import Replica
+from cronstable_daemon.system.shared_call import SharedCall, Work
 
 POLL_INTERVAL: Final[Seconds] = 300.0
 """How often a peer is asked although it announced nothing."""

@@ -17,7 +17,7 @@ from cronstable.model.job import is_every_node
 from cronstable.model.job_names import Moves
 from cronstable.model.output import strip_output
 from cronstable.model.runs import LiveRun, RunRecord, identify_row
-from cronstable_daemon.engine.journal.rules.row_order import order_stored
+from cronstable_daemon.engine.memory.rules.row_order import order_stored
 from cronstable_daemon.features.cluster_view.rules.messages import Cursor, Sender, Update, take_page
 from cronstable_daemon.features.cluster_view.rules.peer_list import PeerList
 from cronstable_daemon.features.cluster_view.rules.table import RETIRED_AFTER, RunTable, decode_change

@@ -11,7 +11,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.job import Json
 from cronstable.plugin.contract.system import Ids
-from cronstable_daemon.engine.journal.log_stores import LogStores
+from cronstable_daemon.engine.memory.log_stores import LogStores
 from cronstable_daemon.features.cluster_view.own_work import OwnWork
 from cronstable_daemon.features.cluster_view.rules.messages import Lifetime, Sender
 from cronstable_daemon.features.cluster_view.rules.waits import View

@@ -15,8 +15,7 @@ from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.plugin.contract.host import Host
-from cronstable.system.shared_call import SharedCall
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.rules.records import make_stream_name
 from cronstable_daemon.features.cluster_view.own_work import OwnWork
@@ -30,6 +29,7 @@ from cronstable_daemon.features.cluster_view.runs.self_description import SelfDe
 from cronstable_daemon.features.cluster_view.runs.stop_notices import StopNotices
 from cronstable_daemon.features.cluster_view.runs.store_feed import BUSY_INTERVAL, StoreFeed
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_daemon.system.shared_call import SharedCall
 
 PRUNE_INTERVAL: Final[Seconds] = 3600.0
 

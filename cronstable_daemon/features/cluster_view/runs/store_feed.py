@@ -11,9 +11,7 @@ from msgspec import Struct, structs, to_builtins
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decoding import decode_as
-from cronstable.system.shared_call import SharedCall, Work
-from cronstable_daemon.engine.journal.deferred_ends import DeferredEnds
+from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.row_reader import RowReader
 from cronstable_daemon.engine.state.rules.records import RECORDS_KEPT, WriteKind
@@ -21,6 +19,8 @@ from cronstable_daemon.features.cluster_view.rules.merging import MAX_STREAK, RO
 from cronstable_daemon.features.cluster_view.rules.messages import Cursor, Update
 from cronstable_daemon.features.cluster_view.runs.listening import AFTER_REQUEST, ListeningWindow
 from cronstable_daemon.features.cluster_view.runs.replica import Replica
+from cronstable_daemon.model.decoding import decode_as
+from cronstable_daemon.system.shared_call import SharedCall, Work
 
 STREAM: Final = "fleet/updates"
 KEPT: Final = RECORDS_KEPT[WriteKind.FLEET]

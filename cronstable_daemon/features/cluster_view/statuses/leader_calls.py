@@ -16,13 +16,13 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Verdict
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import is_every_node
 from cronstable.plugin.contract.system import Ids
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.features.cluster_view.rules.node_status import ReceivedStatus
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_daemon.model.decoding import decode_as
 
 ANSWER_TIMEOUT: Final[Seconds] = 9.0
 """How long a call waits for the leader, which reads the node statuses every 5 seconds."""

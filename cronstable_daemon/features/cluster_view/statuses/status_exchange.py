@@ -15,12 +15,10 @@ from msgspec.structs import replace
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.runs import PendingRetry
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.plugin.contract.system import Ids
-from cronstable.system.background_tasks import FINISH_TIMEOUT
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.gate.pauses import PauseTracker
@@ -53,6 +51,8 @@ from cronstable_daemon.features.cluster_view.statuses.transports import (
     Transport,
 )
 from cronstable_daemon.features.cluster_view.statuses.zones import ZoneComparison
+from cronstable_daemon.model.decoding import decode_as
+from cronstable_daemon.system.background_tasks import FINISH_TIMEOUT
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

@@ -12,15 +12,15 @@ from msgspec import to_builtins
 from cronstable.config import Config
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, EpochSeconds
-from cronstable.model.decoding import decode_as
-from cronstable.model.log_fields import ATTRIBUTE
 from cronstable.plugin.contract.commands import Action, Actor, Command, CommandOutcome, PauseJobs, RerunJobs, ResumeJobs
 from cronstable.plugin.contract.system import Ids
-from cronstable_daemon.engine.journal.observer import RunObserver
+from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.rules.records import WriteKind
 from cronstable_daemon.engine.state.write_queue import Write
 from cronstable_daemon.features.control.actions import records, wording
+from cronstable_daemon.model.decoding import decode_as
+from cronstable_daemon.model.log_fields import ATTRIBUTE
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

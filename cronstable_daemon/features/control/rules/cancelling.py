@@ -6,9 +6,9 @@ from msgspec import Struct
 
 from cronstable.model.cluster_runs import Cancelled, CancelReport
 from cronstable.model.job import Job
-from cronstable.model.open_run import needs_repeat
 from cronstable.model.runs import LiveRun, Trigger
-from cronstable_daemon.refusals.codes import Code, Refusal
+from cronstable_daemon.http_api.refusal_codes import Code, Refusal
+from cronstable_daemon.model.open_run import needs_repeat
 
 
 class AskWork(Struct, frozen=True, tag="work"):

@@ -13,7 +13,7 @@ from cronstable.model.repairs import RepairEntry
 from cronstable.model.results import is_done, stands_for
 from cronstable.model.runs import INTERRUPTED, Params, RunKey, RunRecord
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
-from cronstable_daemon.refusals.codes import Code, Refusal, advise_force
+from cronstable_daemon.http_api.refusal_codes import Code, Refusal, advise_force
 
 STORE_AWAY: Final = "whether that time has succeeded, because the state store does not answer"
 NO_HISTORY: Final = "whether that time has succeeded on another node, because the nodes share no state store"

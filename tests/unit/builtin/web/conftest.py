@@ -41,7 +41,7 @@ from cronstable.testing.host import SeededIds
 from cronstable_daemon.builtin.web.server import streams
 from cronstable_daemon.builtin.web.service import make
 from cronstable_daemon.builtin.web.settings import parse
-from cronstable_daemon.engine.journal.recent_output import RecentOutput
+from cronstable_daemon.engine.memory.recent_output import RecentOutput
 
 NOON = 1_800_000_000.0
 DEADLINE = 20.0

@@ -12,7 +12,7 @@ from cronstable_daemon.cli.remote import node_options, time_of_day
 from cronstable_daemon.cli.remote.client import ErrorResponse
 from cronstable_daemon.cli.remote.repair import backfill
 from cronstable_daemon.cli.remote.run import run_command
-from cronstable_daemon.refusals.codes import Code, advise_force
+from cronstable_daemon.http_api.refusal_codes import Code, advise_force
 from tests.unit.cli.remote.fake_node import HOUR, START, FakeNode
 
 RETRY = {"onFailure": {"retry": {"maximumRetries": 1, "initialDelay": 60}}}

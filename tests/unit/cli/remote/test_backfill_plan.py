@@ -6,11 +6,11 @@ import pytest
 from msgspec.structs import asdict
 
 from cronstable.model.policies import read_retry_policy
-from cronstable_daemon.builtin.answers.parent_checks import judge_parent
 from cronstable_daemon.builtin.web.documents.account.parents import list_conditions
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.cli.remote.repair.backfill_plan import PastRuns, Planner
 from cronstable_daemon.cli.remote.repair.backfill_rules import RunTracker
+from cronstable_daemon.http_api.parent_checks import judge_parent
 
 AT = 6000
 JOBS = [{"name": "parent"}, {"name": "child", "parents": ["parent"]}]

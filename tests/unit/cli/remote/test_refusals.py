@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable_daemon.cli.remote.refusals import is_about_node, read_job, read_refusal, word_refusal
-from cronstable_daemon.refusals.codes import Code, Refusal
+from cronstable_daemon.http_api.refusal_codes import Code, Refusal
 
 
 def test_the_job_is_named_as_the_path_has_it():

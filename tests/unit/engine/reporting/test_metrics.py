@@ -15,7 +15,7 @@ from cronstable.model.metrics import DURATION_BOUNDS, Histogram, HistogramBuilde
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
 from cronstable.testing.clock import VirtualClock
-from cronstable_daemon.engine.journal.recent_runs import RecentRuns
+from cronstable_daemon.engine.memory.recent_runs import RecentRuns
 from cronstable_daemon.engine.reporting.delivery import NotifierCounts
 from cronstable_daemon.engine.reporting.metrics import (
     LAG_SAMPLE_INTERVAL,

@@ -31,7 +31,7 @@ from cronstable.system.files import SystemFiles
 from cronstable.system.secret import SecretSource
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost
-from cronstable_daemon.engine.journal.observer import Observers
+from cronstable_daemon.engine.memory.observer import Observers
 from cronstable_daemon.engine.reporting.cluster_events import ClusterEvents
 from cronstable_daemon.engine.reporting.delivery import (
     ATTEMPTS,

@@ -14,8 +14,8 @@ from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
 from cronstable.process.spawn import SpawnFailed, SpawnSpec, Stream
 from cronstable.testing.clock import VirtualClock, run_virtual
-from cronstable_daemon.engine.journal.capture import LineBatch
-from cronstable_daemon.engine.journal.request import FORCED_KILL_GRACE, Cancellation, RunRequest
+from cronstable_daemon.engine.memory.capture import LineBatch
+from cronstable_daemon.engine.memory.request import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable_daemon.engine.runs.command import RunTools
 from cronstable_daemon.engine.runs.helper_starts import HelperStartLimiter
 from tests.commands import run_command

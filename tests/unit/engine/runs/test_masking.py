@@ -6,7 +6,7 @@ import pytest
 
 from cronstable.model.runs import RunKey
 from cronstable.testing.clock import VirtualClock
-from cronstable_daemon.engine.journal.request import RunRequest
+from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs import masking
 from tests.daemons import make_job
 from tests.masks import make_secrets

@@ -12,12 +12,12 @@ from cronstable.model.output import BYTES_PER_QUEUE, DISCARDED, measure_output, 
 from cronstable.model.redaction import Mask
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.system.clock import SystemClock
-from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.system.event_bus import EventBus
-from cronstable_daemon.engine.journal.capture import SAVED_CHARACTERS, StreamCapture
-from cronstable_daemon.engine.journal.recent_runs import OUTPUT_BYTES_IN_TOTAL, OUTPUT_BYTES_PER_JOB, RecentRuns
+from cronstable_daemon.engine.memory.capture import SAVED_CHARACTERS, StreamCapture
+from cronstable_daemon.engine.memory.recent_runs import OUTPUT_BYTES_IN_TOTAL, OUTPUT_BYTES_PER_JOB, RecentRuns
 from cronstable_daemon.engine.state.rules.records import WriteKind
 from cronstable_daemon.engine.state.write_queue import Write, WriteQueue
+from cronstable_daemon.system.delivery_queue import DeliveryQueue
 
 pytestmark = pytest.mark.anyio
 

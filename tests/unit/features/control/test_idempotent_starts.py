@@ -7,12 +7,12 @@ import anyio
 import pytest
 
 from cronstable.api import Done, Refused, StartRun, StoreUnavailable
-from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import SeededIds
 from cronstable_daemon.features.control.idempotency_stores import MemoryKeys
 from cronstable_daemon.features.control.idempotent_starts import IdempotentStarts
 from cronstable_daemon.features.control.rules import idempotency_keys as keys
+from cronstable_daemon.system.background_tasks import BackgroundTasks
 
 COMMAND = StartRun("job", "key")
 

@@ -4,10 +4,10 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from cronstable.api import JobHistory, Series, Standing
-from cronstable_daemon.builtin.answers.audit import AuditOccurrenceJson
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.planning import is_due_at
-from cronstable_daemon.refusals.other_schedules import explain_moved, may_have_been_due
+from cronstable_daemon.http_api.audit import AuditOccurrenceJson
+from cronstable_daemon.http_api.other_schedules import explain_moved, may_have_been_due
 
 
 def describe_occurrences(history: JobHistory, first: int, last: int, limit: int) -> list[AuditOccurrenceJson]:

@@ -8,10 +8,10 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.api import HostSnapshot, JobHistory, Standing
-from cronstable_daemon.builtin.answers.audit import AuditJobJson, AuditOccurrenceJson, ParentCheckJson
-from cronstable_daemon.builtin.answers.parent_checks import HIDDEN, UNMET, judge_parent
 from cronstable_daemon.builtin.web.documents.account.occurrences import explain_others
 from cronstable_daemon.builtin.web.documents.encoding import format_time
+from cronstable_daemon.http_api.audit import AuditJobJson, AuditOccurrenceJson, ParentCheckJson
+from cronstable_daemon.http_api.parent_checks import HIDDEN, UNMET, judge_parent
 
 _RANKS: Final = {standing: rank for rank, standing in enumerate([*Standing, None])}
 

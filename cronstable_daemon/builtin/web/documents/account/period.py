@@ -11,14 +11,6 @@ from typing import Final, Literal, get_args
 from msgspec import Struct
 
 from cronstable.api import HostSnapshot, JobHistory, Reason, RepairList, Series, Standing, make_judge
-from cronstable_daemon.builtin.answers.audit import (
-    AuditCellJson,
-    AuditCountsJson,
-    AuditJobJson,
-    AuditJson,
-    BeginningJson,
-    OmittedJson,
-)
 from cronstable_daemon.builtin.web.documents.account.occurrences import describe_occurrences, explain
 from cronstable_daemon.builtin.web.documents.account.open_work import OpenWork
 from cronstable_daemon.builtin.web.documents.account.undone import (
@@ -31,6 +23,14 @@ from cronstable_daemon.builtin.web.documents.admission import list_parents
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.jobs import name_zone
 from cronstable_daemon.builtin.web.documents.planning import is_due_at
+from cronstable_daemon.http_api.audit import (
+    AuditCellJson,
+    AuditCountsJson,
+    AuditJobJson,
+    AuditJson,
+    BeginningJson,
+    OmittedJson,
+)
 
 _CellCount = Literal["due", "done", "left_out", "not_done", "open", "unknown", "repaired", "made_up"]
 _CELL_COUNTS: Final[tuple[_CellCount, ...]] = get_args(_CellCount)

@@ -3,7 +3,13 @@
 from collections.abc import Collection, Sequence
 
 from cronstable.api import HostSnapshot, JobHistory, RepairEntry, RepairList, RepairPlan, make_judge
-from cronstable_daemon.builtin.answers.audit import (
+from cronstable_daemon.builtin.web.documents.account.period import describe_beginning
+from cronstable_daemon.builtin.web.documents.account.undone import UndoneWorkDocument, describe_command, describe_span
+from cronstable_daemon.builtin.web.documents.conditions import describe_unread
+from cronstable_daemon.builtin.web.documents.encoding import format_time
+from cronstable_daemon.builtin.web.documents.jobs import name_zone
+from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
+from cronstable_daemon.http_api.audit import (
     ConfirmPlanJson,
     IncidentJson,
     JobBeginningJson,
@@ -13,12 +19,6 @@ from cronstable_daemon.builtin.answers.audit import (
     RepairPlanJson,
     ToRepairJson,
 )
-from cronstable_daemon.builtin.web.documents.account.period import describe_beginning
-from cronstable_daemon.builtin.web.documents.account.undone import UndoneWorkDocument, describe_command, describe_span
-from cronstable_daemon.builtin.web.documents.conditions import describe_unread
-from cronstable_daemon.builtin.web.documents.encoding import format_time
-from cronstable_daemon.builtin.web.documents.jobs import name_zone
-from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
 
 
 class ToRepairDocument:

@@ -15,7 +15,11 @@ from cronstable.api import (
     RunRecord,
     Series,
 )
-from cronstable_daemon.builtin.answers.audit import (
+from cronstable_daemon.builtin.web.documents.cluster_runs import list_members
+from cronstable_daemon.builtin.web.documents.encoding import format_time
+from cronstable_daemon.builtin.web.documents.jobs import name_zone
+from cronstable_daemon.builtin.web.documents.runs import describe_miss
+from cronstable_daemon.http_api.audit import (
     AuditSeriesJson,
     CauseJson,
     CommandJson,
@@ -23,10 +27,6 @@ from cronstable_daemon.builtin.answers.audit import (
     SpanJson,
     UndoneWorkJson,
 )
-from cronstable_daemon.builtin.web.documents.cluster_runs import list_members
-from cronstable_daemon.builtin.web.documents.encoding import format_time
-from cronstable_daemon.builtin.web.documents.jobs import name_zone
-from cronstable_daemon.builtin.web.documents.runs import describe_miss
 
 SERIES_PER_JOB: Final = 20
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from cronstable_daemon.builtin.answers.rerun_steps import follow, read_cursor
 from cronstable_daemon.builtin.web.documents.rerun_steps import MAX_TRIES, judge_progress, judge_start
+from cronstable_daemon.http_api.rerun_steps import follow, read_cursor
 
 
 def plan(attempt, **statuses):

@@ -32,8 +32,8 @@ from cronstable.api import (
 )
 from cronstable_daemon.builtin.web.endpoints.output_tail import MAX_PENDING_BYTES, LineCache, OutputTail, Position
 from cronstable_daemon.builtin.web.server import connection_limit, event_log, streams
-from cronstable_daemon.engine.journal.capture import LineBatch
-from cronstable_daemon.engine.journal.recent_output import LINES_PER_RUN
+from cronstable_daemon.engine.memory.capture import LineBatch
+from cronstable_daemon.engine.memory.recent_output import LINES_PER_RUN
 
 pytestmark = pytest.mark.anyio
 

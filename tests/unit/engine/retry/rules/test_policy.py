@@ -5,10 +5,10 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.election.rules.gate import has_job_moved
 from cronstable.model.cluster_view import SPREAD, ClusterView
 from cronstable.model.policies import RetryPolicy, read_retry_policy
 from cronstable.model.runs import RunKey, Trigger
+from cronstable_daemon.engine.gate.rules.cluster import has_job_moved
 from cronstable_daemon.engine.retry.rules.sequence import (
     Abandon,
     Action,

@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable_daemon.engine.claims.rules.metadata import OUTBOX, measure
 from cronstable_daemon.engine.state.rules.result_entries import (
@@ -17,6 +16,7 @@ from cronstable_daemon.engine.state.rules.result_entries import (
     pack,
     unpack,
 )
+from cronstable_daemon.model.open_run import OpenRun
 
 KEY = RunKey("0123456789abcdef", "backup", 1_800_000_000)
 SUCCESS = RunRecord(KEY, Outcome.SUCCESS, 0, 1_800_000_000.012345, 1_800_000_001.1234567, 1.111111, node="a")

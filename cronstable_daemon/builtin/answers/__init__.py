@@ -1,1 +1,0 @@
-"""The types of the HTTP API. ``web`` builds them, and ``remote`` reads them. See README.md."""

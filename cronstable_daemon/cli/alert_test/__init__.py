@@ -1,1 +1,0 @@
-"""``cronstable test-alert``, which sends a sample through each reporter. Start at ``command.py``."""

@@ -1,0 +1,1 @@
+"""The pure rules of ``memory``. They use no I/O, clock or randomness. Start at ``row_order.py``."""
