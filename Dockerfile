@@ -7,23 +7,15 @@ ARG PLUGINS=all
 # Extras of the host, such as "sentry,otel".
 ARG EXTRAS=
 WORKDIR /usr/src/cronstable
-COPY pyproject.toml README.md ./
+COPY pyproject.toml README.md packaging/list-packages ./
 COPY cronstable cronstable
 COPY cronstable_daemon cronstable_daemon
 COPY plugins plugins
 # The hint for a missing plugin reads image-arguments.
 RUN set -eu; \
-    known=$(ls plugins | sed 's/^cronstable-//' | xargs); \
-    if [ "$PLUGINS" = all ]; then PLUGINS=$known; fi; \
-    set -- ".${EXTRAS:+[$EXTRAS]}"; \
-    for name in $(echo "$PLUGINS" | tr , ' '); do \
-      folder="./plugins/cronstable-${name#cronstable-}"; \
-      [ -d "$folder" ] || { echo "PLUGINS: there is no plugin '$name'; choose from: $known" >&2; exit 1; }; \
-      case $folder in *-logs) folder="${folder}[s3]";; esac; \
-      set -- "$@" "$folder"; \
-    done; \
+    sh list-packages > packages; \
     python -m venv /opt/cronstable; \
-    /opt/cronstable/bin/pip install --no-cache-dir "$@"; \
+    xargs /opt/cronstable/bin/pip install --no-cache-dir < packages; \
     printf 'PLUGINS=%s\nEXTRAS=%s\n' "$PLUGINS" "$EXTRAS" > /opt/cronstable/image-arguments
 
 FROM ${PYTHON_IMAGE}

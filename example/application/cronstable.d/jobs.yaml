@@ -1,0 +1,5 @@
+jobs:
+  - name: ship
+    command: flask ship
+    schedule: "* * * * *"
+    executionTimeout: 10m
