@@ -63,6 +63,8 @@ lazy from cronstable.model.definition import define_calendars as define_calendar
 lazy from cronstable.model.definition import definitions as definitions
 lazy from cronstable.model.definition import seal as seal
 lazy from cronstable.model.definition import sealing_key as sealing_key
+lazy from cronstable.model.end_cause import EndCause as EndCause
+lazy from cronstable.model.end_cause import EndKind as EndKind
 lazy from cronstable.model.events import Decided as Decided
 lazy from cronstable.model.events import Event as Event
 lazy from cronstable.model.events import LeaderChanged as LeaderChanged

@@ -7,6 +7,7 @@ from enum import StrEnum
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import OVERLAP_SKIPS, REASON_KINDS, Reason, ReasonKind
+from cronstable.model.end_cause import EndCause, EndKind
 
 LAUNCH_FAILED = 127
 """The exit code recorded for a command that could not be started."""
@@ -96,19 +97,19 @@ _SKIP_KINDS: dict[str, RowKind] = {
 def classify_row(
     outcome: Outcome, fail_reason: str | None, skip_reason: str | None = None, skip_detail: str | None = None
 ) -> RowKind:
-    """Return the kind of a row. The stored format has no field for it, so this function alone reads the texts."""
+    """Return the kind of a row. The stored format has no field for it."""
     if outcome is Outcome.SUCCESS:
         return RowKind.SUCCESS if skip_detail is None else RowKind.CONFIRMATION
     if outcome is Outcome.SKIPPED:
         return _SKIP_KINDS.get(skip_reason or "", RowKind.OTHER_SKIP)
-    reason = fail_reason or ""
+    cause = EndCause.parse(fail_reason)
     if outcome is Outcome.FAILURE:
-        return RowKind.LOST if reason.startswith(LOST) else RowKind.FAILURE
-    if is_interruption(reason):
+        return RowKind.LOST if cause.kind is EndKind.LOST else RowKind.FAILURE
+    if cause.is_interruption:
         return RowKind.INTERRUPTED
     if outcome is Outcome.UNKNOWN:
         return RowKind.UNKNOWN
-    return RowKind.REPLACED if reason.startswith(REPLACED) else RowKind.CANCELLED
+    return RowKind.REPLACED if cause.kind is EndKind.REPLACED else RowKind.CANCELLED
 
 
 class Trigger(StrEnum):
@@ -258,6 +259,11 @@ class RunRecord:
         return classify_row(self.outcome, self.fail_reason, self.skip_reason, self.skip_detail)
 
     @property
+    def end_cause(self) -> EndCause:
+        """``fail_reason`` as a value. Decide by this, and not by the text."""
+        return EndCause.parse(self.fail_reason)
+
+    @property
     def order(self) -> float:
         """The wall time by which rows are sorted."""
         return self.finished_at if self.sorts_at is None else self.sorts_at
@@ -270,7 +276,7 @@ class RunRecord:
     @property
     def fail_text(self) -> str | None:
         """``fail_reason`` in plain words, such as ``exit 1``. It is meant for people, and its wording may change."""
-        return self.fail_reason and explain_failure(self.fail_reason)
+        return self.fail_reason and self.end_cause.explain()
 
     @property
     def missed(self) -> bool:
