@@ -76,7 +76,7 @@ def test_explain_refuses_a_bad_form(text: str, reason: str) -> None:
 
 
 def test_explain_shows_what_the_calendars_of_a_job_exclude(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    plugins = add_ranges(loading.load_plugins({}))
+    plugins = add_ranges(loaders.load_plugins({}))
     monkeypatch.setattr(loaders, "load_plugins", lambda _: plugins)
     path = tmp_path / "c.yaml"
     path.write_text(
