@@ -23,13 +23,13 @@ from cronstable.messages.report_text import (
 )
 from cronstable.model.account import is_dropped
 from cronstable.model.decision import STUCK, UNSTORED
+from cronstable.model.end_cause import EndKind
 from cronstable.model.error_line import find_error_line
 from cronstable.model.output import explain_missing_output, split_lines
-from cronstable.model.policies import WROTE_TO_STDERR
 from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
 from cronstable.model.repairs import RepairEntry
 from cronstable.model.rows import is_edit_row
-from cronstable.model.runs import Outcome, RowKind, RunRecord, is_plain_exit
+from cronstable.model.runs import Outcome, RowKind, RunRecord
 from cronstable.model.state_words import State, name_record
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, AlertGroup, Report
 
@@ -326,9 +326,10 @@ def _format_brief_entry(entry: _Entry, detail: _Detail) -> str:
     reason = entry.cause.reason
     if key := name_key_to_change(entry.reports[0].record):
         reason += f" (`failsWhen.{key}`)"
-    if entry.reports[0].record.fail_reason == WROTE_TO_STDERR:
+    cause = entry.reports[0].record.end_cause
+    if cause.kind is EndKind.WROTE_TO_STDERR:
         reason += "; the work may be done"
-    if entry.error and is_plain_exit(entry.reports[0].record.fail_reason):
+    if entry.error and cause.kind is EndKind.EXIT_CODE and cause.signal is None:
         reason = ""  # The error says more than the exit code.
     return "  " + ": ".join(part for part in (label, reason, entry.error) if part)
 

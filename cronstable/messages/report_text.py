@@ -10,16 +10,17 @@ from cronstable.model.account import Series, is_dropped, judge_row
 from cronstable.model.account.series import MAY_BE_DONE
 from cronstable.model.cluster_runs import UNENDED
 from cronstable.model.decision import STUCK, UNSTORED, because
+from cronstable.model.end_cause import OUTPUT_KEYS, EndKind
 from cronstable.model.error_line import find_error_line
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job, only_shows_stdout
 from cronstable.model.job_state import explain_release
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines, truncate_output
-from cronstable.model.policies import WROTE_TO_STDERR, ClusterPolicy
+from cronstable.model.policies import ClusterPolicy
 from cronstable.model.printable import cut_middle, format_count, format_moment, format_names, strip_controls
 from cronstable.model.repairs import Repair, RepairEntry, advise_alone, format_run_again
 from cronstable.model.rows import is_edit_row
-from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord, Trigger
+from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger
 from cronstable.model.state_words import State, name_record
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
 
@@ -37,10 +38,7 @@ _EVENT_PHRASES: Final = {
 }
 _SHORT_RUN: Final = "minRuntime"
 """The one check of ``sla`` that is not about being late."""
-_LOST_NODE_TEXTS: Final = {
-    INTERRUPTED: "interrupted: its node went down, and the run has no known result",
-    f"{INTERRUPTED}: may have started": "interrupted: its node went down, and the run may have started",
-}
+_EXPLAINED_FURTHER: Final = frozenset({*OUTPUT_KEYS, EndKind.NODE_DOWN, EndKind.MAY_HAVE_STARTED})
 _QUOTED: Final = re.compile(
     r"\\."  # an escaped character of a shell command
     r"|'[^']*'"
@@ -159,10 +157,10 @@ def explain_row(record: RunRecord) -> str:
         return record.skip_detail or STUCK
     if record.skip_reason is not None:
         return because(record.skip_reason, record.skip_detail)
-    reason = record.fail_text or ""
+    reason = record.end_cause.explain("full")
     if name_key_to_change(record) and record.exit_code is not None:
         return f"exit {record.exit_code}, but {reason}"
-    return _LOST_NODE_TEXTS.get(reason, reason)
+    return reason
 
 
 def format_short_message(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
@@ -226,9 +224,9 @@ def _list_cause(report: Report, reason: str) -> Iterator[_Line]:
         yield "started", format_time(record.started_at, zone)
     if report.alert is not None and (record.missed or is_dropped(record)):
         reason = _explain_missed(record, zone)
-    elif name_key_to_change(record) or (report.facts is not None and record.fail_reason):
+    elif record.end_cause.kind in _EXPLAINED_FURTHER or (report.facts is not None and record.fail_reason):
         reason = explain_row(record)  # It says more than the variable `fail_text`, which has to stay as it is.
-    yield "reason", _LOST_NODE_TEXTS.get(reason, reason)
+    yield "reason", reason
 
 
 def find_error(record: RunRecord) -> str:
@@ -240,9 +238,7 @@ def find_error(record: RunRecord) -> str:
 
 def name_key_to_change(record: RunRecord) -> str | None:
     """Return the key of ``failsWhen`` that has made a run fail only because the run wrote output."""
-    # After a timeout, the reason has a detail in parentheses, and another value of the key would not help.
-    found = re.fullmatch(r"failsWhen=(producesStd\w+) and \w+ is not empty", record.fail_reason or "")
-    return None if found is None else found[1]
+    return OUTPUT_KEYS.get(record.end_cause.kind)
 
 
 def list_keys_to_change(reports: Sequence[Report]) -> Iterator[_Line]:
@@ -250,7 +246,7 @@ def list_keys_to_change(reports: Sequence[Report]) -> Iterator[_Line]:
     key = name_key_to_change(reports[0].record)
     if key is None:
         return
-    if reports[0].record.fail_reason == WROTE_TO_STDERR:
+    if reports[0].record.end_cause.kind is EndKind.WROTE_TO_STDERR:
         yield "result", MAY_BE_DONE
     if piped := [each.job for each in reports if _hides_exit_codes(each.job)]:
         remedy = "begin the command with `set -o pipefail;`"

@@ -10,9 +10,10 @@ from cronstable.messages.group_text import CHAT_LENGTH, MAIL_LENGTH, format_grou
 from cronstable.messages.report_text import describe_missed, format_message, format_short_message, format_subject
 from cronstable.model.config_faults import BEGINNINGS, ReloadCause
 from cronstable.model.decision import UNSTORED
+from cronstable.model.end_cause import EndCause
 from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
-from cronstable.model.runs import Outcome, explain_failure
+from cronstable.model.runs import Outcome
 from cronstable.plugin.contract.notifier import (
     SAMPLE_NAME,
     HealthChange,
@@ -272,7 +273,7 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
             variables["fail_reason"] = describe_missed(record) if report.event == "onFailure" else None
     if record.skip_reason == UNSTORED:
         variables["fail_reason"] = record.skip_detail
-    reason = explain_failure(str(variables["fail_reason"] or ""))
+    reason = EndCause.parse(str(variables["fail_reason"] or "")).explain()
     variables["fail_text"] = reason or None
     variables["subject"] = format_subject(report)
     variables["message"] = format_message(report, reason, stdout, stderr)

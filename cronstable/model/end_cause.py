@@ -155,6 +155,8 @@ class EndCause:
 
 
 NO_CAUSE: Final = EndCause(EndKind.NONE)
+CANCELLED: Final = EndCause(EndKind.CANCELLED)
+REPLACED: Final = EndCause(EndKind.REPLACED)
 OUTPUT_KEYS: Final = {EndKind.WROTE_TO_STDOUT: "producesStdout", EndKind.WROTE_TO_STDERR: "producesStderr"}
 """The kinds of a run that has failed only because it wrote output, each with its key of ``failsWhen``."""
 

@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from cronstable.model.clock import Seconds
+from cronstable.model.end_cause import EndCause, EndKind
 
 RETRY_DEFAULTS: Final[Mapping[str, int]] = MappingProxyType(
     {"maximumRetries": 0, "initialDelay": 1, "maximumDelay": 300, "backoffMultiplier": 2}
@@ -15,8 +16,6 @@ RETRY_DEFAULTS: Final[Mapping[str, int]] = MappingProxyType(
 """The values of the keys that ``onFailure.retry`` leaves out. A longer ``initialDelay`` raises ``maximumDelay``."""
 MIN_DEFERRAL: Seconds = 1.0
 """The shortest wait before a deferred attempt is checked again."""
-WROTE_TO_STDERR: Final = "failsWhen=producesStderr and stderr is not empty"
-"""The ``fail_reason`` of a run that has failed for nothing else. Rows store it, so it is a code that never changes."""
 
 
 class ClusterPolicy(StrEnum):
@@ -72,7 +71,7 @@ class RetryPolicy:
     """The settings of ``onFailure.retry``. ``maximum`` is the number of retries, -1 if unlimited.
 
     ``jitter`` is the largest fraction by which a delay is shortened. It spreads out jobs that failed together.
-    ``except_reasons`` are the values of ``fail_reason`` that get no retry.
+    ``except_kinds`` are the causes that get no retry.
     ``round_start`` is the first attempt of the only round that the policy is for. After an edit of ``maximum``, an
     attempt's number does not tell its round.
     """
@@ -83,12 +82,15 @@ class RetryPolicy:
     multiplier: float = 2.0
     jitter: float = 0.0
     except_exit_codes: tuple[int, ...] = ()
-    except_reasons: tuple[str, ...] = (WROTE_TO_STDERR,)
+    except_kinds: tuple[EndKind, ...] = (EndKind.WROTE_TO_STDERR,)
     round_start: int | None = None
 
-    def follows(self, attempt: int, exit_code: object, fail_reason: str | None) -> bool:
-        """Return True if a retry follows when ``attempt`` fails with this exit code and for this reason."""
-        is_excepted = exit_code in self.except_exit_codes or fail_reason in self.except_reasons
+    def follows(self, attempt: int, exit_code: int | None, cause: EndCause) -> bool:
+        """Return True if a retry follows when ``attempt`` fails with this exit code and for this cause."""
+        # The code of a runner's failed start or lost result is made up. A command's 127 counts, as in `failsWhen`.
+        is_stand_in = cause.kind in (EndKind.LAUNCH_FAILED, EndKind.LOST) and cause.rule is None
+        has_excepted_code = exit_code in self.except_exit_codes and not is_stand_in
+        is_excepted = has_excepted_code or cause.kind in self.except_kinds
         return self.allows(attempt + 1) and not is_excepted
 
     def allows(self, attempt: int) -> bool:
@@ -154,7 +156,7 @@ def read_retry_policy(keys: Mapping[str, Any], *, retries_stderr: bool = False) 
         float(numbers["backoffMultiplier"]),
         float(numbers.get("jitter", NO_RETRIES.jitter)),
         tuple(numbers.get("exceptExitCodes", ())),
-        () if retries_stderr else NO_RETRIES.except_reasons,
+        () if retries_stderr else NO_RETRIES.except_kinds,
     )
 
 

@@ -16,8 +16,8 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.cluster_facts import ClusterFacts
 from cronstable.model.cluster_runs import Member
 from cronstable.model.cluster_view import hrw_owner
+from cronstable.model.end_cause import EndKind
 from cronstable.model.job import Job
-from cronstable.model.policies import WROTE_TO_STDERR
 from cronstable.model.run_date import compute_date
 from cronstable.model.runs import Outcome, RunRecord
 
@@ -360,7 +360,7 @@ def _needs_check(job: Job, series: Series) -> bool:
     """Return True if the work may be done, so that only a person can choose between a rerun and a confirmation."""
     if series.may_have_run:
         return True
-    has_only_written = series.row is not None and series.row.fail_reason == WROTE_TO_STDERR
+    has_only_written = series.row is not None and series.row.end_cause.kind is EndKind.WROTE_TO_STDERR
     return has_only_written and not job.options.fails_when.retries_stderr
 
 

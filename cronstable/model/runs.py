@@ -14,11 +14,7 @@ LAUNCH_FAILED = 127
 EXECUTION_TIMEOUT = -100
 """The exit code recorded for a run ended by ``executionTimeout``."""
 INTERRUPTED = "interrupted"
-"""The ``fail_reason`` of a run whose node was lost, or ended it unasked. Details may follow a colon."""
-LOST = "lost: "
-"""Begins the ``fail_reason`` of a run that its runner presumes to have failed, because the engine has no result."""
-REPLACED = "replaced"
-"""Begins the ``fail_reason`` of a run that was ended for another run of its job."""
+"""The ``Series.cause`` of an occurrence whose run has no known result."""
 LATE_SUCCESS = "late-success"
 """The ``started_by`` of a child that was skipped, and runs because its parent has succeeded after all."""
 MISSING_OUTPUT = "[... output may be missing: "
@@ -364,16 +360,6 @@ def name_skip_reason(outcome: Outcome) -> str | None:
     return Reason.NOTHING_TO_DO.value if outcome is Outcome.SKIPPED else None
 
 
-def is_interruption(fail_reason: str | None) -> bool:
-    """Return True if a ``fail_reason`` says that the run was interrupted."""
-    return (fail_reason or "").partition(":")[0] == INTERRUPTED
-
-
-def find_own_exit_code(exit_code: int | None, fail_reason: str | None) -> int | None:
-    """Return the exit code of a failed run, or None if it only stands for a runner's failed start or lost result."""
-    return None if (fail_reason or "").startswith(("launch failed: ", LOST)) else exit_code
-
-
 def rank_certainty(record: RunRecord) -> int:
     """Rank the records of one run: a real outcome is above a presumed failure, which is above "unknown"."""
     if record.outcome is Outcome.UNKNOWN:
@@ -423,63 +409,3 @@ def _pick_row(old: RunRecord, new: RunRecord) -> RunRecord:
     if is_dated_better and other.finished_at == kept.finished_at:
         return replace(kept, sorts_at=other.sorts_at)
     return kept
-
-
-def explain_failure(reason: str) -> str:
-    """Put a ``fail_reason`` into plain words. It needs only that text, so it also works for stored rows."""
-    # A long reason may have been cut before its closing parenthesis.
-    if match := re.fullmatch(r"(failsWhen=\w+(?: and [^(]+?)?)(?: \((.*?)\)?)?", reason, re.DOTALL):
-        rule, detail = match.groups()
-        if detail is None:
-            return _explain_rule(rule)
-        reason = detail
-    reason = re.sub(r"^executionTimeout of (\S+ s) expired", r"timed out after \1", reason)
-    return re.sub(r"^launch failed: ", "could not start: ", reason)
-
-
-def _read_exit_code(reason: str | None) -> int | None:
-    """Return the exit code in a ``fail_reason`` that says nothing else."""
-    match = re.fullmatch(r"failsWhen=nonzeroReturn and retcode=(-?\d{1,10})", reason or "")
-    return None if match is None else int(match[1])
-
-
-def find_signal(reason: str | None) -> int | None:
-    """Return the signal that has ended a run, if its ``fail_reason`` says nothing else."""
-    code = _read_exit_code(reason)
-    if code is None:
-        return None
-    if code < 0:
-        return -code
-    # A shell exits with 128 plus the number of the signal that has ended its command.
-    return code - 128 if 128 < code < 160 else None
-
-
-def is_plain_exit(reason: str | None) -> bool:
-    """Return True if a ``fail_reason`` has only an exit code, which stands for no signal."""
-    return _read_exit_code(reason) is not None and find_signal(reason) is None
-
-
-def _explain_rule(rule: str) -> str:
-    code, signal = _read_exit_code(rule), find_signal(rule)
-    if code is None:
-        return _RULE_TEXTS.get(rule, rule)
-    if signal is None:
-        return f"exit {code}"
-    killed = _explain_signal(str(signal))
-    return killed if code < 0 else f"exit {code}, {killed}"
-
-
-def _explain_signal(number: str) -> str:
-    name = f" (SIG{_SIGNALS[number]})" if number in _SIGNALS else ""
-    return f"killed by signal {number}{name}"
-
-
-_RULE_TEXTS = {
-    "failsWhen=always": "set to always fail",
-    "failsWhen=outputContains and stdout has a match": "wrote an error to stdout",
-    "failsWhen=outputContains and stderr has a match": "wrote an error to stderr",
-    "failsWhen=producesStdout and stdout is not empty": "wrote to stdout",
-    "failsWhen=producesStderr and stderr is not empty": "wrote to stderr",
-}
-_SIGNALS = {"1": "HUP", "2": "INT", "3": "QUIT", "6": "ABRT", "9": "KILL", "11": "SEGV", "13": "PIPE", "15": "TERM"}
-"""Common signals whose numbers are the same on every system, because the reader may be on another one."""

@@ -16,7 +16,8 @@ from cronstable.api import (
     template_variables,
 )
 from cronstable.model.decision import STUCK
-from cronstable.model.runs import INTERRUPTED, Outcome, RunKey, RunRecord, Trigger
+from cronstable.model.end_cause import EndCause, EndKind
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import HealthEvent
 from cronstable.testing.admission import NOW
 
@@ -51,7 +52,7 @@ def make_failure(job: Job) -> Report:
         started_at=NOW,
         finished_at=NOW + 2,
         duration=2,
-        fail_reason="failsWhen=nonzeroReturn and retcode=3",
+        fail_reason=EndCause(EndKind.EXIT_CODE, exit_code=3).format(),
         stdout="copying\n",
         stderr="the disk is full\n",
         node=NODE,
@@ -65,6 +66,7 @@ def list_events(job: Job) -> dict[str, Message]:
     failed = failure.record
     succeeded = replace(failed, outcome=Outcome.SUCCESS, exit_code=0, fail_reason=None, stderr="")
     manual = replace(failed, key=replace(failed.key, scheduled_at=None, trigger=Trigger.MANUAL))
+    node_down = EndCause(EndKind.NODE_DOWN).format()
     bare = RunRecord(failed.key, Outcome.UNKNOWN, exit_code=None, started_at=None, finished_at=NOW, duration=None)
     skipped = replace(bare, key=replace(failed.key, run_id=""), outcome=Outcome.SKIPPED, skip_reason=STUCK)
     return {
@@ -73,7 +75,7 @@ def list_events(job: Job) -> dict[str, Message]:
             failure, record=replace(failed, stdout=None, stderr=None)
         ),
         "onFailure of a manual run, which has no scheduled time": replace(failure, record=manual),
-        "onFailure of an interrupted run": replace(failure, record=replace(bare, fail_reason=INTERRUPTED)),
+        "onFailure of an interrupted run": replace(failure, record=replace(bare, fail_reason=node_down)),
         "onPermanentFailure": replace(failure, event="onPermanentFailure", blocked=("upload",)),
         "onSuccess": replace(failure, event="onSuccess", record=succeeded),
         "onLate": replace(failure, event="onLate", record=bare, facts=Lateness("lateAfter", 60, 90)),

@@ -8,7 +8,7 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.runs import REPLACED
+from cronstable.model.end_cause import REPLACED
 from cronstable_daemon.engine.memory.active import ActiveRun, ActiveRuns
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.recovery.durable_runs import DurableRuns

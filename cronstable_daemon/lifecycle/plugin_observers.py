@@ -10,6 +10,7 @@ from anyio.abc import TaskGroup
 from msgspec import Struct, field
 
 from cronstable.model.clock import Seconds
+from cronstable.model.end_cause import EndCause
 from cronstable.model.runs import Resources, RunKey
 from cronstable.plugin.bugs import describe_bug
 from cronstable.plugin.contract.host import Host
@@ -44,7 +45,7 @@ class DaemonContext(Struct, frozen=True):
     def fail_run(self, key: RunKey, reason: str) -> None:
         if (active := self._active.find(key.job, key.run_id)) is not None:
             active.is_failed = active.is_failed or not active.cancellation.requested
-            active.cancellation.request(reason, grace=0.0)
+            active.cancellation.request(EndCause.parse(reason), grace=0.0)
 
 
 class _Lifetime(Struct, frozen=True):

@@ -7,8 +7,9 @@ from enum import Enum, auto
 
 from msgspec import Struct
 
+from cronstable.model.end_cause import EndCause, EndKind
 from cronstable.model.job import Job
-from cronstable.model.runs import INTERRUPTED, Outcome, RunKey, RunRecord, Trigger
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 
 
 def needs_repeat(job: Job, key: RunKey) -> bool:
@@ -55,6 +56,7 @@ class OpenRun(Struct, frozen=True, omit_defaults=True, rename="camel"):
 
     def make_interrupted_record(self, now: float) -> RunRecord:
         """Return the history row for an interruption that was noticed at wall time ``now``."""
+        kind = EndKind.MAY_HAVE_STARTED if self.started_at is None else EndKind.NODE_DOWN
         return RunRecord(
             self.key,
             Outcome.UNKNOWN,
@@ -62,7 +64,7 @@ class OpenRun(Struct, frozen=True, omit_defaults=True, rename="camel"):
             started_at=self.started_at,
             finished_at=now,
             duration=None,
-            fail_reason=INTERRUPTED if self.started_at is not None else f"{INTERRUPTED}: may have started",
+            fail_reason=EndCause(kind).format(),
             stdout=self.output.get("stdout"),
             stderr=self.output.get("stderr"),
             node=self.node,

@@ -8,7 +8,7 @@ from typing import Final
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import NEW_CLUSTER, Reason, because
-from cronstable.model.policies import WROTE_TO_STDERR
+from cronstable.model.end_cause import OUTPUT_KEYS, EndKind
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord
 from cronstable.model.state_words import State, name_record
 
@@ -151,11 +151,10 @@ def _name_blocker(why: str, root: Series) -> str:
 def _explain_run(row: RunRecord) -> str:
     if row.outcome is Outcome.SUCCESS:
         return f"confirmed by {row.key.started_by}: {row.skip_detail}" if row.confirmed else _TEXTS[Outcome.SUCCESS]
-    if row.fail_reason == WROTE_TO_STDERR:
+    if row.end_cause.kind is EndKind.WROTE_TO_STDERR:
         return f"failed: {row.fail_text}; {STDERR_ADVICE}"
     if row.outcome is Outcome.FAILURE:
-        is_for_output = (row.fail_reason or "").startswith("failsWhen=produces")
-        hint = ", which `failsWhen` counts as a failure" if is_for_output else ""
+        hint = ", which `failsWhen` counts as a failure" if row.end_cause.kind in OUTPUT_KEYS else ""
         return f"failed: {row.fail_text}{hint}" if row.fail_text else "failed"
     if row.outcome is Outcome.CANCELLED:
         if row.cancelled_by:

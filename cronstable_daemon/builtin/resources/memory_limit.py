@@ -12,7 +12,7 @@ import anyio
 from anyio.abc import TaskGroup
 from msgspec import Struct
 
-from cronstable.api import Job, LiveRun, Observer, ObserverContext, RunKey, RunRecord, Seconds
+from cronstable.api import EndCause, EndKind, Job, LiveRun, Observer, ObserverContext, RunKey, RunRecord, Seconds
 from cronstable_daemon.builtin.resources import SIZE_PATTERN
 from cronstable_daemon.builtin.resources.memory_use import ProcessTracker, exceeds
 
@@ -114,7 +114,7 @@ class MemoryLimitEnforcer(Observer):
         run = limited.run
         if self._runs.pop(run.key.run_id, None) is None:
             return
-        self._context.fail_run(run.key, f"used more than {limited.limit.text} of memory")
+        self._context.fail_run(run.key, EndCause(EndKind.MEMORY_LIMIT, limit=limited.limit.text).format())
         # The daemon ends the processes that it can trace. Some have lost every sign of their run since they were seen.
         for pid in pids:
             with suppress(OSError):

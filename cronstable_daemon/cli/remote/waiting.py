@@ -2,12 +2,12 @@
 
 import signal
 from collections.abc import Iterator, Sequence
-from typing import Final, NotRequired
+from typing import Final, NotRequired, cast
 
 from cronstable.model.decision import Reason, because
+from cronstable.model.end_cause import EndCause
 from cronstable.model.job import Json
 from cronstable.model.printable import format_span
-from cronstable.model.runs import explain_failure, find_signal
 from cronstable.model.state_words import State, name_json_row
 from cronstable_daemon.cli.remote.client import to_object
 from cronstable_daemon.cli.remote.time_of_day import choose_shown_zone
@@ -47,9 +47,9 @@ def explain_skip(reason: str | None, detail: Json) -> str:
 
 def explain_end(run: AnyRun) -> str:
     """Return why a run failed. The kernel ends a process that exhausts the memory with SIGKILL."""
-    reason = str(run.get("fail_reason") or "")
-    text = explain_failure(reason)
-    if find_signal(reason) != signal.SIGKILL:
+    cause = EndCause.parse(run.get("fail_reason"))
+    text = cause.explain()
+    if cause.signal != signal.SIGKILL:
         return text
     peak = to_object(run.get("resources")).get("max_rss_bytes")
     text += ", perhaps out of memory"
@@ -77,12 +77,15 @@ def explain_run(run: AnyRun, error: str = "") -> str:
         return f"confirmed by {run.get('started_by')}: {detail}"
     if run.get("skip_reason") == Reason.NOTHING_TO_DO:
         return _explain_skipping_run(run)
-    cause = explain_end(run).removeprefix(f"{state}: ")
-    if cause == state:
-        cause = ""
+    cause = _drop_state(explain_end(run), state)
     if caller := name_caller(run.get("cancelled_by")):
         cause = f"by {caller}: {cause}" if cause else f"by {caller}"
     return f"{error} ({cause})" if error and cause else error or cause
+
+
+def _drop_state(words: str, state: str) -> str:
+    """Return the words that stand beside a run's state, so that a line does not say the state twice."""
+    return "" if words == state else words.removeprefix(f"{state}: ")
 
 
 def _explain_skipping_run(run: AnyRun | ActiveRunJson) -> str:
@@ -91,13 +94,13 @@ def _explain_skipping_run(run: AnyRun | ActiveRunJson) -> str:
 
 def format_result(run: RunRowJson | ActiveRunJson) -> str:
     """Return a run's state, followed by its duration and the cause of its failure if it has them."""
-    outcome, reason = run.get("outcome"), run.get("fail_reason")
+    cause = EndCause.parse(cast("str | None", run.get("fail_reason")))
     state = name_json_row(run)
     text = state
     if duration := format_duration(run.get("duration")):
         text += f" in {duration}"
-    if reason and reason not in (outcome, state):
-        text += ": " + explain_failure(str(reason)).removeprefix(f"{state}: ")
+    if words := _drop_state(cause.explain(), state):
+        text += f": {words}"
     elif run.get("skip_reason") == Reason.NOTHING_TO_DO:
         text += f": {_explain_skipping_run(run)}"
     return text

@@ -7,7 +7,7 @@ from typing import Final
 from cronstable.model.account import TOO_OLD
 from cronstable.model.account.series import RULED_OUT, STDERR_ADVICE
 from cronstable.model.decision import Reason
-from cronstable.model.policies import WROTE_TO_STDERR
+from cronstable.model.end_cause import EndCause, EndKind
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State, name_json_row
 from cronstable_daemon.cli.remote.client import to_object, to_rows
@@ -142,7 +142,8 @@ def _explain(facts: JobFacts, verdict: Verdict) -> str:
         return explain_skip(*verdict.skip)
     error = fetch_error_line(facts.node, facts.job, row["run_id"]) if verdict.state == State.FAILED else ""
     text = explain_run(row, error)
-    return f"{text}; {STDERR_ADVICE}" if row.get("fail_reason") == WROTE_TO_STDERR else text
+    cause = EndCause.parse(row.get("fail_reason"))
+    return f"{text}; {STDERR_ADVICE}" if cause.kind is EndKind.WROTE_TO_STDERR else text
 
 
 def _format_details(facts: JobFacts, verdict: Verdict) -> Iterator[str]:

@@ -13,6 +13,7 @@ from anyio.abc import TaskStatus
 from msgspec import structs
 
 from cronstable.config import Config
+from cronstable.model.end_cause import CANCELLED
 from cronstable.model.job import MASK, Job, reads_stdout
 from cronstable.model.job_names import JobNames
 from cronstable.model.rows import make_unstarted_row
@@ -181,7 +182,7 @@ class Trial:
             for grace, text in (None, "ending the run; Ctrl-C kills it"), (FORCED_KILL_GRACE, "killing the run"):
                 if await anext(signals) == signal.SIGINT:
                     self.is_interrupted = True
-                self._run.cancellation.request("cancelled", grace=grace)
+                self._run.cancellation.request(CANCELLED, grace=grace)
                 self._host.log.info(text)
             async for _ in signals:
                 waiting.cancel()

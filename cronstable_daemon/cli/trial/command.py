@@ -17,6 +17,7 @@ from cronstable.config.shell_variables import list_unset, list_used
 from cronstable.config.validation.accounts import find_account
 from cronstable.model.decision import because
 from cronstable.model.definition import definitions
+from cronstable.model.end_cause import CANCELLED, NO_CAUSE, EndKind
 from cronstable.model.job import Job, gets_named_variables
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.model.state_words import name_record
@@ -312,14 +313,15 @@ def _describe_work(job: Job, mask: Callable[[str], str]) -> dict[str, str]:
 
 def _show_verdict(job: Job, record: RunRecord, *, has_default_path: bool) -> None:
     state = name_record(record)
-    reason = f": {record.fail_text}" if record.fail_text not in (None, state) else ""
+    is_said_by_state = record.end_cause in (NO_CAUSE, CANCELLED)
+    reason = "" if is_said_by_state else f": {record.fail_text}"
     if record.skip_reason is not None:
         reason = f": {because(record.skip_reason)} (exit {record.exit_code})"
     took = f" in {duration}" if (duration := format_duration(record.duration)) else ""
     print(sanitize(f"{job.name}: {state}{took}{reason}"), file=sys.stderr)
     if record.error_line:
         print(sanitize(f"error: {record.error_line}"), file=sys.stderr)
-    if "producesStderr" in (record.fail_reason or ""):
+    if record.end_cause.kind is EndKind.WROTE_TO_STDERR:
         print("hint: to let only the exit code count, write `failsWhen: {producesStderr: false}`", file=sys.stderr)
     elif record.exit_code == 127 and record.started_at is not None and job.runner is None:
         remedy = "write the program's whole path, or set the job's PATH"

@@ -9,6 +9,7 @@ from typing import Final, Protocol
 from attrs import define
 
 from cronstable.model.clock import Clock
+from cronstable.model.end_cause import EndCause, EndKind
 from cronstable.model.job import Job
 from cronstable.plugin.contract.system import Ids
 from cronstable_daemon.engine.claims.rules.session import Session
@@ -90,7 +91,7 @@ class HandoverNotes:
         notes = await self._store.entries()
         if notes is not None:
             for job, run in self._handover.find_cancelled_runs(notes, self._active.get_jobs(), self._clock.now().boot):
-                self._active.end(job.name, run, "replaced by a run of the current leader")
+                self._active.end(job.name, run, EndCause(EndKind.REPLACED, " by a run of the current leader"))
             if not self._is_unread():
                 self._session.runs.count_announcement()
             await self.publish()

@@ -8,9 +8,10 @@ import anyio
 from msgspec import Struct, field
 
 from cronstable.model.clock import Seconds
+from cronstable.model.end_cause import CANCELLED, EndCause, EndKind
 from cronstable.model.job import Job
 from cronstable.model.job_names import JobNames
-from cronstable.model.runs import INTERRUPTED, LiveRun, Resources, RunKey
+from cronstable.model.runs import LiveRun, Resources, RunKey
 from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
 from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.memory.request import FORCED_KILL_GRACE, Cancellation
@@ -104,7 +105,7 @@ class ActiveRuns:
 
     def cancel_for(self, active: ActiveRun, by: str) -> None:
         """Cancel a run for the caller with the label ``by``. The next daemon learns of that, if this one is lost."""
-        active.cancellation.request("cancelled", by=by)
+        active.cancellation.request(CANCELLED, by=by)
         if active.run is not None:
             active.run = replace(active.run, cancelled_by=active.cancellation.by)
             self._live_view = None
@@ -193,13 +194,13 @@ class ActiveRuns:
 
     # -- ending runs --------------------------------------------------------------------------------------------------
 
-    def end(self, job: str, run_id: str, reason: str, *, grace: Seconds | None = None) -> None:
-        """Request the end of one run. Its record shows ``reason``. See ``Cancellation.request`` for ``grace``."""
+    def end(self, job: str, run_id: str, cause: EndCause, *, grace: Seconds | None = None) -> None:
+        """Request the end of one run. Its record shows ``cause``. See ``Cancellation.request`` for ``grace``."""
         if (active := self.find(job, run_id)) is not None:
-            active.cancellation.request(reason, grace=grace)
+            active.cancellation.request(cause, grace=grace)
 
     def interrupt_all(self, why: str, spared: Container[str]) -> None:
         """End all other runs with a short grace period, because the daemon cannot wait. They count as interrupted."""
         for active in self.list_all():
             if active.key.run_id not in spared:
-                active.cancellation.request(f"{INTERRUPTED}: {why}", grace=FORCED_KILL_GRACE)
+                active.cancellation.request(EndCause(EndKind.INTERRUPTED, why), grace=FORCED_KILL_GRACE)

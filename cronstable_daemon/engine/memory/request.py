@@ -9,6 +9,7 @@ import anyio
 from msgspec import Struct, field
 
 from cronstable.model.clock import Seconds
+from cronstable.model.end_cause import NO_CAUSE, EndCause
 from cronstable.model.job import Job
 from cronstable.model.runs import MAX_LABEL, RunKey, Trigger
 from cronstable.plugin.contract.runner import Occurrence, StartRequest
@@ -28,12 +29,12 @@ class Cancellation:
         self.requested = False
         self._interrupt: Callable[[], None] | None = None
         self._on_grace: Callable[[], None] | None = None
-        self.reason = ""
+        self.cause = NO_CAUSE
         self.by: str | None = None
         self.grace: Seconds | None = None
 
-    def request(self, reason: str, *, grace: Seconds | None = None, by: str | None = None) -> None:
-        """Request the end of the run. The first request's reason is kept, and so is ``by``, the label of its caller.
+    def request(self, cause: EndCause, *, grace: Seconds | None = None, by: str | None = None) -> None:
+        """Request the end of the run. The first request's cause is kept, and so is ``by``, the label of its caller.
 
         ``grace`` limits the seconds until SIGKILL, counted from now or from SIGTERM, whichever is later. None allows
         the full ``killTimeout``. With several requests, the earliest deadline applies.
@@ -41,7 +42,7 @@ class Cancellation:
         if grace is not None and (self.grace is None or grace < self.grace):
             self.grace = grace
         if not self.requested:
-            self.reason = reason
+            self.cause = cause
             self.by = by and by[:MAX_LABEL]
             self.requested = True
             if self._interrupt is not None:

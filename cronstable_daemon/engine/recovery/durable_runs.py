@@ -16,10 +16,11 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
+from cronstable.model.end_cause import CANCELLED, EndCause, EndKind
 from cronstable.model.job import Job
 from cronstable.model.job_names import restore_name
 from cronstable.model.rows import make_unknown_end_row
-from cronstable.model.runs import INTERRUPTED, LiveRun, Outcome, RowKind, RunRecord
+from cronstable.model.runs import LiveRun, Outcome, RowKind, RunRecord
 from cronstable.plugin.errors import PluginError
 from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.memory.request import RunRequest, build_variables
@@ -149,7 +150,7 @@ class DurableRuns(RunObserver):
         if not has_row:
             self._lists.add(replace(listed, node=self._loaded.node, left=False))
             if listed.cancelled_by is not None:
-                run.request.cancellation.request("cancelled", by=listed.cancelled_by)
+                run.request.cancellation.request(CANCELLED, by=listed.cancelled_by)
             handle = listed.handle[1] if listed.handle and listed.handle[0] == job.runner else None
             record = await self._resume(run.request, handle, listed.started_at or started_at)
         if record is None:
@@ -205,10 +206,9 @@ class DurableRuns(RunObserver):
     def _describe_abandoned(self, run: DurableRun) -> RunRecord:
         assert run.live is not None
         now = self._clock.now().wall
-        cause = f"its daemon has stopped, and no other can follow it; it goes on as {run.live.handle}"
-        return make_unknown_end_row(
-            run.live.key, started_at=run.live.started_at, at=now, reason=f"{INTERRUPTED}: {cause}"
-        )
+        why = f"its daemon has stopped, and no other can follow it; it goes on as {run.live.handle}"
+        reason = EndCause(EndKind.INTERRUPTED, why).format()
+        return make_unknown_end_row(run.live.key, started_at=run.live.started_at, at=now, reason=reason)
 
     async def _wait_until_recordable(self, run: DurableRun) -> None:
         run.waits_since = self._clock.now().boot

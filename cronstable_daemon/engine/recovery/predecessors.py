@@ -11,9 +11,10 @@ from msgspec import Struct, field
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.end_cause import REPLACED
 from cronstable.model.job import Job
 from cronstable.model.job_names import restore_name
-from cronstable.model.runs import REPLACED, LiveRun
+from cronstable.model.runs import LiveRun
 from cronstable_daemon.engine.gate.pauses import PauseTracker
 from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.memory.request import RunRequest
@@ -108,7 +109,7 @@ class PredecessorRuns:
         cancellation = request.cancellation
         with cancellation.scope():
             await watched.is_over.wait()
-        if cancellation.by is not None or cancellation.reason == REPLACED:
+        if cancellation.by is not None or cancellation.cause == REPLACED:
             self._lists.ask_to_end(request.key.run_id, cancellation.by)
         await watched.is_over.wait()
         self._lists.stop_asking(request.key.run_id)

@@ -23,7 +23,7 @@ from cronstable_daemon.engine.runs.launcher import Adoption, Launcher, RunLeft
 from cronstable_daemon.engine.runs.lease_guard import LeaseGuard
 from cronstable_daemon.engine.runs.masking import SecretReader
 from cronstable_daemon.engine.runs.process_group import GroupRunner, OnStuck
-from cronstable_daemon.engine.runs.rules.outcome import describe_timeout
+from cronstable_daemon.engine.runs.rules.outcome import make_timeout_cause
 from cronstable_daemon.engine.runs.supervisor import RunSupervisor
 from cronstable_daemon.engine.state.run_lists import RunLists
 from cronstable_daemon.model.log_fields import about_run
@@ -150,9 +150,9 @@ class ProcessAdopter:
             raise RunLeft
         outcome, code, reason = Outcome.UNKNOWN, None, LOST
         if runner.was_signalled and supervisor.timed_out:
-            outcome, code, reason = Outcome.FAILURE, EXECUTION_TIMEOUT, describe_timeout(limit or 0)
+            outcome, code, reason = Outcome.FAILURE, EXECUTION_TIMEOUT, make_timeout_cause(limit or 0).format()
         elif runner.was_signalled:
-            outcome, reason = Outcome.CANCELLED, request.cancellation.reason
+            outcome, reason = Outcome.CANCELLED, request.cancellation.cause.format()
         return RunRecord(
             request.key, outcome, code, started_at, clock.now().wall, duration=None, fail_reason=reason, node=node
         )

@@ -11,7 +11,7 @@ from attrs import define
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
 from cronstable.model.output import fit_into_queue
-from cronstable.model.runs import PendingRetry, RunRecord, find_own_exit_code
+from cronstable.model.runs import PendingRetry, RunRecord
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.retry.job_checks import JobChecks
@@ -126,8 +126,7 @@ class RetrySequences:
     def fail(self, name: str, record: RunRecord) -> None:
         """Plan the attempt that follows the failed run ``record``, or end the sequence if none is left."""
         self._failures[name] = fit_into_queue(record, self._failures.values())
-        exit_code = find_own_exit_code(record.exit_code, record.fail_reason)
-        self.apply(name, Failed(record.key, record.retry_after or 0.0, exit_code, record.fail_reason))
+        self.apply(name, Failed(record.key, record.retry_after or 0.0, record.exit_code, record.end_cause))
 
     def forget_failure(self, name: str) -> None:
         """Forget the last failed run, so that the end of the sequence does not report it."""

@@ -15,6 +15,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.end_cause import EndCause, EndKind
 from cronstable.model.job import only_shows_stdout
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
@@ -28,7 +29,7 @@ from cronstable_daemon.engine.runs.line_relay import LineRelay
 from cronstable_daemon.engine.runs.masking import MaskedRelay, RunMask, SecretReader
 from cronstable_daemon.engine.runs.prepare import add_date, needs_lookups, prepare, select_inherited
 from cronstable_daemon.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner, OnStuck
-from cronstable_daemon.engine.runs.rules.outcome import describe_timeout
+from cronstable_daemon.engine.runs.rules.outcome import make_timeout_cause
 from cronstable_daemon.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable_daemon.model.log_fields import about_run
 from cronstable_daemon.system.standard_stream import StandardStream
@@ -90,7 +91,7 @@ async def run_command(
 
     def fail_launch(error: str) -> RunVerdict:
         tools.log.error("job %s: launch failed: %s", job.name, error, extra=about_run(request.key))
-        return supervisor.judge(RunEnd(LAUNCH_FAILED), f"launch failed: {error}")
+        return supervisor.judge(RunEnd(LAUNCH_FAILED), EndCause(EndKind.LAUNCH_FAILED, error))
 
     def report_start(pid: int, at: float) -> None:
         on_started(LiveRun(request.key, pid, at))
@@ -104,7 +105,7 @@ async def run_command(
         handle = await runner.spawn(request.variables)
         end = await supervisor.follow(handle, timeout)
     except _CancelledBeforeSpawn:
-        result = RunVerdict(Outcome.CANCELLED, None, cancellation.reason)
+        result = RunVerdict(Outcome.CANCELLED, None, cancellation.cause)
     except StartRefused as error:
         result = fail_launch(str(error))
     else:
@@ -112,12 +113,12 @@ async def run_command(
         if runner.start_error is not None:
             result = fail_launch(runner.start_error)
         elif runner.was_signalled and supervisor.timed_out:
-            cause = "" if runner.awaited is None else f", with no answer from {runner.awaited}"
-            result = supervisor.judge(RunEnd(EXECUTION_TIMEOUT), describe_timeout(timeout or 0) + cause)
+            detail = "" if runner.awaited is None else f", with no answer from {runner.awaited}"
+            result = supervisor.judge(RunEnd(EXECUTION_TIMEOUT), make_timeout_cause(timeout or 0, detail))
         elif runner.was_signalled:
-            result = RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason)
+            result = RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.cause)
         elif end is None:
-            result = RunVerdict(Outcome.UNKNOWN, None, _EXIT_CODE_LOST.failure)
+            result = RunVerdict(Outcome.UNKNOWN, None, EndCause.parse(_EXIT_CODE_LOST.failure))
         else:
             result = supervisor.judge(end)
     return supervisor.make_record(result, runner.started, runner.ended)

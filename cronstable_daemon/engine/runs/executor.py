@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
+from cronstable.model.end_cause import EndCause, EndKind
 from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.errors import PluginError
@@ -49,10 +50,11 @@ class RunExecutor:
         try:
             remote = await self._remote.prepare_start(request)
         except (PluginError, SpawnFailed) as error:
-            reason = f"launch failed: {error}"
+            reason = EndCause(EndKind.LAUNCH_FAILED, str(error)).format()
             return make_unstarted_row(key, Outcome.FAILURE, at=clock.now().wall, reason=reason, exit_code=LAUNCH_FAILED)
         if request.cancellation.requested:
-            return make_unstarted_row(key, Outcome.CANCELLED, at=clock.now().wall, reason=request.cancellation.reason)
+            reason = request.cancellation.cause.format()
+            return make_unstarted_row(key, Outcome.CANCELLED, at=clock.now().wall, reason=reason)
         permit()
         # The run counts as started before the engine answers, so that its claim is never returned.
         on_started(LiveRun(key, 0, clock.now().wall))

@@ -15,9 +15,10 @@ from msgspec import Struct
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.end_cause import REPLACED, EndCause, EndKind
 from cronstable.model.job import Job, has_masked_param
 from cronstable.model.rows import make_unknown_end_row, make_unstarted_row
-from cronstable.model.runs import LAUNCH_FAILED, REPLACED, LiveRun, Outcome, Params, RowKind, RunKey, RunRecord, Trigger
+from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Params, RowKind, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.system import Ids
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.gate import Gate
@@ -352,7 +353,7 @@ class Launcher:
         reason = f"internal error in cronstable: {type(error).__name__}"
         now = self._clock.now().wall
         if active.run is None:
-            reason = f"launch failed: {reason}"
+            reason = EndCause(EndKind.LAUNCH_FAILED, reason).format()
             return make_unstarted_row(key, Outcome.FAILURE, at=now, reason=reason, exit_code=LAUNCH_FAILED)
         return make_unknown_end_row(key, started_at=active.run.started_at, at=now, reason=reason)
 

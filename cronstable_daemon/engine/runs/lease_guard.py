@@ -9,9 +9,10 @@ from msgspec import Struct
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Reason, Verdict
+from cronstable.model.end_cause import EndCause, EndKind
 from cronstable.model.job import Job
 from cronstable.model.policies import ClusterPolicy, OnLeaseLost
-from cronstable.model.runs import INTERRUPTED, LiveRun, RunKey, RunRecord, Trigger
+from cronstable.model.runs import LiveRun, RunKey, RunRecord, Trigger
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.memory.active import ActiveRuns
@@ -176,4 +177,4 @@ class LeaseGuard(RunObserver):
         self._log.warning(
             "job %s: ended, because %s (run %s)", guarded.job.name, why, run_id, extra=about_run(guarded.key)
         )
-        self._active.end(guarded.job.name, run_id, f"{INTERRUPTED}: {why}", grace=grace)
+        self._active.end(guarded.job.name, run_id, EndCause(EndKind.INTERRUPTED, why), grace=grace)

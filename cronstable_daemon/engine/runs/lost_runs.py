@@ -14,6 +14,7 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.end_cause import EndKind
 from cronstable.model.job import Job
 from cronstable.model.output import strip_output
 from cronstable.model.runs import LiveRun, Outcome, RowKind, RunKey, RunRecord
@@ -21,7 +22,6 @@ from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.runs.launcher import Adoption, Launcher
 from cronstable_daemon.engine.runs.remote_run import RemoteRun, RemoteRuns
-from cronstable_daemon.engine.runs.rules.outcome import is_failed_by_text
 
 MAX_WAIT: Final[Seconds] = 86_400.0
 MAX_RUNS: Final = 1000
@@ -77,7 +77,7 @@ class LostRuns(RunObserver):
                 self._polled.pop(next(iter(self._polled))).cancel()
             scope = self._polled[row.key] = anyio.CancelScope(deadline=deadline)
             self._tasks.start_soon(self._poll, run, row, scope)
-        elif is_failed_by_text(row):
+        elif row.end_cause.kind in (EndKind.ERROR_ON_STDOUT, EndKind.ERROR_ON_STDERR):
             return  # Without the output, another daemon that follows the run would take it for a success.
         elif run.runner.supports_discard:
             self._tasks.start_soon(self._discard_output, run, row)

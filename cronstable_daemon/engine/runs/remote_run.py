@@ -9,15 +9,13 @@ from attrs import define
 from msgspec.structs import replace
 
 from cronstable.model.clock import Instant, Seconds
+from cronstable.model.end_cause import EndCause, EndKind
 from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import (
     EXECUTION_TIMEOUT,
-    INTERRUPTED,
     LAUNCH_FAILED,
-    LOST,
     Outcome,
     RunRecord,
-    is_interruption,
 )
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, RunnerUnavailable, StartRefused, WriteOutput
@@ -27,7 +25,7 @@ from cronstable_daemon.engine.memory.request import START_TIMEOUT, RunRequest
 from cronstable_daemon.engine.runs.guarded_runner import CALL_TIMEOUT, RETRY_DELAY, GuardedRunner
 from cronstable_daemon.engine.runs.masking import SecretReader
 from cronstable_daemon.engine.runs.prepare import add_date, read_secret_variables
-from cronstable_daemon.engine.runs.rules.outcome import describe_timeout
+from cronstable_daemon.engine.runs.rules.outcome import make_timeout_cause
 from cronstable_daemon.engine.runs.rules.overlap import REPLACE_GRACE
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.engine.runs.supervisor import RunSupervisor, RunVerdict
@@ -41,9 +39,9 @@ STUCK_INTERVAL: Final[Seconds] = 10.0
 """How often the engine is asked about such a run."""
 
 
-def _interrupt(cause: str | None) -> RunVerdict:
+def _interrupt(why: str | None) -> RunVerdict:
     """Return the verdict on a run that may have done any part of its work. Its exit code would prove nothing."""
-    return RunVerdict(Outcome.UNKNOWN, None, f"{INTERRUPTED}: {cause or 'the result is unknown'}")
+    return RunVerdict(Outcome.UNKNOWN, None, EndCause(EndKind.INTERRUPTED, why or "the result is unknown"))
 
 
 class _FindingRunner:
@@ -115,11 +113,11 @@ class RemoteRun:
             now = self._host.clock.now().wall
             reason = await self._secrets.open(request).apply_to_error(str(error))
             outcome = Outcome.CANCELLED if request.cancellation.requested else Outcome.FAILURE
-            result = RunVerdict(outcome, LAUNCH_FAILED, f"launch failed: {reason}")
+            result = RunVerdict(outcome, LAUNCH_FAILED, EndCause(EndKind.LAUNCH_FAILED, reason))
             if self._is_interrupted_if_unknown and outcome is Outcome.FAILURE and isinstance(error, RunnerUnavailable):
                 result = _interrupt(reason)
             return make_unstarted_row(
-                request.key, result.outcome, at=now, reason=result.reason, exit_code=result.exit_code
+                request.key, result.outcome, at=now, reason=result.cause.format(), exit_code=result.exit_code
             )
         self._set_handle(handle)
         self._timeout_from = self._host.clock.now().boot
@@ -217,32 +215,36 @@ class RemoteRun:
             return True
         return self._has_timed_out and (end is None or end.duration is None or end.duration > self._limit)
 
-    def _add_doubt(self, reason: str) -> str:
-        return f"{reason}; {self.request.job.runner} did not confirm the end, so the run may still be going"
+    def _add_doubt(self, cause: EndCause) -> EndCause:
+        doubt = f"{self.request.job.runner} did not confirm the end, so the run may still be going"
+        return dataclasses.replace(cause, detail=f"{cause.detail}; {doubt}")
 
     def _judge(self, supervisor: RunSupervisor, end: RunEnd) -> RunVerdict:
         if self._is_timeout(end):
-            return RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, describe_timeout(self._limit))
+            return RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, make_timeout_cause(self._limit))
         return _interrupt(end.failure) if end.interrupted else supervisor.judge(end)
 
     def _judge_cancelled(self, end: RunEnd | None) -> RunVerdict:
         key = self.request.key
-        reason = self.request.cancellation.reason
+        cause = self.request.cancellation.cause
         if end is None or end.lost:
-            reason = self._add_doubt(reason)
-            if not is_interruption(reason):
+            cause = self._add_doubt(cause)
+            if not cause.is_interruption:
                 # A cancelled run is not reported, and its log line has no reason.
-                self._host.log.warning("job %s: %s (run %s)", key.job, reason, key.run_id, extra=about_run(key))
-        return RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, reason)
+                self._host.log.warning(
+                    "job %s: %s (run %s)", key.job, cause.explain(), key.run_id, extra=about_run(key)
+                )
+        return RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cause)
 
     def _judge_unknown(self, end: RunEnd | None) -> RunVerdict:
         """Judge a run that is lost, or whose end the engine has not confirmed after a timeout."""
         if end is None or self._is_timeout(end):
-            failure = RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, self._add_doubt(describe_timeout(self._limit)))
+            failure = RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, self._add_doubt(make_timeout_cause(self._limit)))
         else:
-            failure = RunVerdict(Outcome.FAILURE, end.exit_code, LOST + (end.failure or "no result"), end.retry_after)
+            lost = EndCause(EndKind.LOST, end.failure or "no result")
+            failure = RunVerdict(Outcome.FAILURE, end.exit_code, lost, end.retry_after)
         is_interrupted = self._is_interrupted_if_unknown or (end is not None and end.interrupted)
-        return _interrupt(failure.reason) if is_interrupted else failure
+        return _interrupt(failure.cause.format()) if is_interrupted else failure
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

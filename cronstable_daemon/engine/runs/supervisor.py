@@ -12,6 +12,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.end_cause import EndCause
 from cronstable.model.error_line import find_error_line
 from cronstable.model.job import only_shows_stdout
 from cronstable.model.output import WITHHELD, needs_raw_output
@@ -21,7 +22,7 @@ from cronstable.plugin.contract.runner import RunEnd, Runner
 from cronstable_daemon.engine.memory.capture import LineBatch, LineSink, StreamCapture, format_prefix
 from cronstable_daemon.engine.memory.request import RunRequest
 from cronstable_daemon.engine.runs.masking import RunMask
-from cronstable_daemon.engine.runs.rules.outcome import choose_outcome, find_fail_reason
+from cronstable_daemon.engine.runs.rules.outcome import choose_outcome, find_cause
 from cronstable_daemon.engine.runs.rules.output_search import OutputSearch
 from cronstable_daemon.model.log_fields import about_run
 
@@ -36,7 +37,7 @@ class RunVerdict(Struct, frozen=True):
 
     outcome: Outcome
     exit_code: int | None
-    reason: str | None
+    cause: EndCause
     retry_after: Seconds | None = None
 
 
@@ -108,18 +109,19 @@ class RunSupervisor:
                 tasks.cancel_scope.cancel()
         return end
 
-    def judge(self, end: RunEnd, detail: str | None = None) -> RunVerdict:
-        """Apply ``failsWhen`` and ``skipExitCodes``. ``detail`` is added to the reason, and always fails the run."""
+    def judge(self, end: RunEnd, known: EndCause | None = None) -> RunVerdict:
+        """Apply ``failsWhen`` and ``skipExitCodes``. A ``known`` cause, such as a timeout, always fails the run."""
         produced = {stream for stream, capture in self._captures.items() if capture.produced}
         produced -= self._request.only_shown
         if self._only_notice is not None:
             produced.discard(self._only_notice)
         matching = None if self._search is None else self._search.stream
-        reason = end.failure or find_fail_reason(
-            self._options, end.exit_code, produced, detail, matching_stream=matching
-        )
-        outcome = choose_outcome(self._options, end.exit_code, reason)
-        return RunVerdict(outcome, end.exit_code, reason, end.retry_after)
+        if end.failure:
+            cause = EndCause.parse(end.failure)
+        else:
+            cause = find_cause(self._options, end.exit_code, produced, known, matching_stream=matching)
+        outcome = choose_outcome(self._options, end.exit_code, cause)
+        return RunVerdict(outcome, end.exit_code, cause, end.retry_after)
 
     def make_record(self, result: RunVerdict, started: Instant | None, ended: Instant | None = None) -> RunRecord:
         """Return the run's record with its output. Call this once. ``ended`` defaults to now."""
@@ -148,7 +150,7 @@ class RunSupervisor:
             started_at=None if started is None else started.wall,
             finished_at=ended.wall,
             duration=None if started is None else ended.boot - started.boot,
-            fail_reason=result.reason,
+            fail_reason=result.cause.format() or None,
             skip_reason=name_skip_reason(result.outcome),
             stdout=texts.get("stdout"),
             stderr=texts.get("stderr"),

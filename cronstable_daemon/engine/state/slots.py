@@ -18,6 +18,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.end_cause import EndCause, EndKind
 from cronstable.model.job import Job
 from cronstable.model.job_names import restore_name
 from cronstable.model.lease import Grant, Observation, Seen
@@ -374,7 +375,7 @@ class SlotManager(RunObserver):
         self._log.info("job %s: ended, %s wants to run it", name, by)
         for run in self._active.get_live_runs().get(self._loaded.names.get_present(name), ()):
             if self._job_by_run.get(run.key.run_id) == name:
-                self._active.end(name, run.key.run_id, f"replaced by a run on {by}")
+                self._active.end(name, run.key.run_id, EndCause(EndKind.REPLACED, f" by a run on {by}"))
 
     async def _release(self, name: str, grant: Grant | None, run_ids: Sequence[str]) -> None:
         """Release a slot, and try again until the store answers.

@@ -9,6 +9,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.cluster_view import ClusterView
+from cronstable.model.end_cause import REPLACED
 from cronstable.model.job import Job
 from cronstable.model.runs import PendingRetry, RunKey
 from cronstable_daemon.engine.admission.controller import AdmissionController
@@ -93,4 +94,4 @@ class OwnWork:
             return
         for run in self._active.list_all():
             if run.key.run_id in ids:
-                run.cancellation.request("replaced")
+                run.cancellation.request(REPLACED)

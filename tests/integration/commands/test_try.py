@@ -16,7 +16,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import click
 import pytest
 
-from cronstable.model.runs import explain_failure
+from cronstable.model.end_cause import EndCause
 from cronstable_daemon.cli.trial.environment import build_environment
 from cronstable_daemon.cli.trial.inputs import check_user
 from tests.daemons import make_job
@@ -118,7 +118,7 @@ def test_a_daemon_gives_each_job_the_same_verdict_and_variables(tmp_path, monkey
     command = [sys.executable, "-c", TRY_EACH, str(out), *TABLE]
     output = subprocess.check_output(command, cwd=tmp_path, stderr=subprocess.STDOUT, text=True, timeout=DEADLINE)
     for name, (_, _, outcome) in TABLE.items():
-        reason = f": {explain_failure(rows[name]['fail_reason'])}" if rows[name]["fail_reason"] else ""
+        reason = f": {EndCause.parse(rows[name]['fail_reason']).explain()}" if rows[name]["fail_reason"] else ""
         if outcome == "skipped":
             reason = ": it had nothing to do (exit 99)"
         assert rows[name]["outcome"] == outcome, name

@@ -9,6 +9,7 @@ from typing import Any
 import anyio
 import pytest
 
+from cronstable.model.end_cause import EndCause
 from cronstable.model.job import Job
 from cronstable.model.runs import EXECUTION_TIMEOUT, Outcome, RunKey, RunRecord
 from cronstable.testing.clock import until
@@ -102,6 +103,6 @@ async def test_cancelling_reaches_the_group_and_not_only_the_shell(
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(go)
             await until(lambda: sink.count, within=10, what="the job is up")
-            cancellation.request("cancelled by a test")
+            cancellation.request(EndCause.parse("cancelled by a test"))
     assert records[0].outcome is Outcome.CANCELLED
     assert wanted["expected"]["stdout_contains"] in (records[0].stdout or "")

@@ -7,6 +7,7 @@ from unittest.mock import patch
 import anyio
 import pytest
 
+from cronstable.model.end_cause import EndCause
 from cronstable.model.runs import Outcome, RunKey
 from cronstable_daemon.engine.memory.request import Cancellation, RunRequest
 from tests.commands import run_command
@@ -125,7 +126,7 @@ async def test_a_command_can_print_its_first_lines_when_it_is_cancelled(tools, j
     async def cancel():
         await anyio.wait_all_tasks_blocked()
         gate.read_text()
-        cancellation.request("by a test")
+        cancellation.request(EndCause.parse("by a test"))
 
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(cancel)

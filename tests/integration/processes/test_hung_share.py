@@ -8,6 +8,7 @@ import anyio
 import psutil
 import pytest
 
+from cronstable.model.end_cause import CANCELLED
 from cronstable.model.runs import Outcome, RunKey
 from cronstable.process.plugin_processes import HostProcesses
 from cronstable.process.spawn import SpawnSpec
@@ -60,7 +61,7 @@ async def test_hung_runs_delay_no_other_and_leave_nothing_when_cancelled(share, 
             await until(lambda: share.count_awaited() == len(jobs), within=30)
             assert (await run("exit $CODE", env_file=str(tmp_path / "env"), working_directory="/")).exit_code == 3
             for request in requests:
-                request.cancellation.request("cancelled")
+                request.cancellation.request(CANCELLED)
         await until(lambda: not tools.spawner.get_owned_pids(), within=30)
     assert outcomes == [Outcome.CANCELLED] * len(jobs)
 

@@ -14,6 +14,7 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from cronstable.model.end_cause import REPLACED, EndCause
 from cronstable.model.job import Job
 from cronstable.model.policies import FailsWhen
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
@@ -235,8 +236,8 @@ async def test_a_hurried_cancellation_does_not_wait_for_the_kill_timeout(
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(go)
             await until(lambda: sink.count, within=10)
-            cancellation.request("replaced")
-            cancellation.request("told twice", grace=FORCED_KILL_GRACE)
+            cancellation.request(REPLACED)
+            cancellation.request(EndCause.parse("told twice"), grace=FORCED_KILL_GRACE)
     assert (records[0].outcome, records[0].fail_reason) == (Outcome.CANCELLED, "replaced")
 
 
@@ -244,7 +245,7 @@ async def test_a_run_cancelled_before_its_spawn_spawns_nothing(
     tools: RunTools, job_of: Callable[..., Job], tmp_path: Path
 ) -> None:
     cancellation = Cancellation()
-    cancellation.request("too early")
+    cancellation.request(EndCause.parse("too early"))
     record = await run_command(RunRequest(KEY, job_of(f"touch {tmp_path}/ran"), cancellation), tools)
     assert (record.outcome, record.started_at, record.fail_reason) == (Outcome.CANCELLED, None, "too early")
     assert os.listdir(tmp_path) == []

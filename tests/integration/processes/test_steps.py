@@ -8,6 +8,7 @@ import anyio
 import psutil
 import pytest
 
+from cronstable.model.end_cause import CANCELLED
 from cronstable.model.runs import Outcome, RunKey
 from cronstable.process.plugin_processes import HostProcesses
 from cronstable.process.process_scan import ProcSource, PsutilSource
@@ -70,7 +71,7 @@ async def cancelled_afterwards(request, tools, grace=None):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(run)
             yield
-            request.cancellation.request("cancelled", grace=grace)
+            request.cancellation.request(CANCELLED, grace=grace)
 
 
 @pytest.mark.parametrize(("prelude", "grace"), [("", None), ("trap '' TERM", 0.1), ("trap '' TERM", 0.0)])
@@ -100,7 +101,7 @@ async def test_a_step_that_starts_after_sigterm_is_waited_for_and_killed(tools, 
     request = make_request(job)
     async with cancelled_afterwards(request, tools, 0.0):
         await first.wait_started()
-        request.cancellation.request("cancelled")
+        request.cancellation.request(CANCELLED)
         await late.wait_started()
     assert not late.is_running
 

@@ -6,7 +6,6 @@ import pytest
 from cronstable.api import NotDelivered, QuorumLoss, StoreUnavailable, template_variables
 from cronstable.election.quorum_loss import explain_quorum_loss
 from cronstable.model.cluster_view import ClusterView, PeerStatus, PeerView
-from cronstable.model.runs import explain_failure
 from cronstable_daemon.builtin.web.documents.conditions import describe_conditions
 from cronstable_daemon.builtin.web.documents.runs import describe_run
 from cronstable_daemon.engine.reporting.rules.undelivered import LIMIT, SHOWN_FOR, FailedDeliveryLog, ReportRoute
@@ -93,29 +92,6 @@ def test_a_lost_quorum_without_a_store_names_the_peers():
     assert explain_quorum_loss(view) == (
         "fewer than 3 of 5 nodes agree; b:1 is unreachable: connection refused; c is drifted; d: cannot reach this node"
     )
-
-
-@pytest.mark.parametrize(
-    ("reason", "text"),
-    [
-        ("failsWhen=nonzeroReturn and retcode=1", "exit 1"),
-        ("failsWhen=nonzeroReturn and retcode=9", "exit 9"),
-        ("failsWhen=nonzeroReturn and retcode=-9", "killed by signal 9 (SIGKILL)"),
-        ("failsWhen=nonzeroReturn and retcode=-30", "killed by signal 30"),
-        ("failsWhen=producesStderr and stderr is not empty", "wrote to stderr"),
-        ("failsWhen=producesStdout and stdout is not empty", "wrote to stdout"),
-        ("failsWhen=always", "set to always fail"),
-        ("failsWhen=always (executionTimeout of 0.5 s expired)", "timed out after 0.5 s"),
-        ("failsWhen=nonzeroReturn and retcode=-100 (executionTimeout of 3 s expired)", "timed out after 3 s"),
-        ("executionTimeout of 3 s expired; it may still run", "timed out after 3 s; it may still run"),
-        ("failsWhen=nonzeroReturn and retcode=127 (launch failed: no (such) file)", "could not start: no (such) file"),
-        ("failsWhen=nonzeroReturn and retcode=127 (launch failed: cut sho", "could not start: cut sho"),
-        ("failsWhen=newRule and more", "failsWhen=newRule and more"),
-        ("HTTP 503 (busy)", "HTTP 503 (busy)"),
-    ],
-)
-def test_a_reason_is_put_into_plain_words(reason, text):
-    assert explain_failure(reason) == text
 
 
 @virtual

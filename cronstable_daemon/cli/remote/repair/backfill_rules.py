@@ -10,9 +10,10 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.end_cause import EndCause
 from cronstable.model.policies import RetryPolicy
 from cronstable.model.results import find_result, is_done, select_rows
-from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger, find_own_exit_code
+from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger
 from cronstable_daemon.cli.remote.client import to_object, to_rows
 from cronstable_daemon.cli.remote.start_options import read_time
 from cronstable_daemon.http_api.jobs import JobJson
@@ -151,8 +152,8 @@ class RunTracker:
         run = self._latest.get(at)
         if run is None or run.row.get("outcome") != "failure":
             return False
-        reason = run.row.get("fail_reason")
-        if not self._policy.follows(run.attempt, find_own_exit_code(run.row.get("exit_code"), reason), reason):
+        cause = EndCause.parse(run.row.get("fail_reason"))
+        if not self._policy.follows(run.attempt, run.row.get("exit_code"), cause):
             return False
         if self.is_paused or self._scheduled_start > run.finished_at:
             return False

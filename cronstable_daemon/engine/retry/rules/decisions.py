@@ -10,7 +10,7 @@ from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.policies import MIN_DEFERRAL, RetryPolicy
 from cronstable.model.results import ends_work, stands_for
 from cronstable.model.rows import make_unstarted_row
-from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger, find_own_exit_code
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable_daemon.engine.retry.rules.records import (
     FailedRun,
     Handoff,
@@ -125,7 +125,7 @@ def plan_retry(failed: RunRecord, digest: str, policy: RetryPolicy, node: str) -
     ended = round_to_microseconds(failed.finished_at)
     if failed.outcome is not Outcome.FAILURE or key.scheduled_at is None:
         return None
-    if not policy.follows(key.attempt, find_own_exit_code(failed.exit_code, failed.fail_reason), failed.fail_reason):
+    if not policy.follows(key.attempt, failed.exit_code, failed.end_cause):
         return None
     due = ended + policy.compute_delay(key.attempt + 1, key.run_id)
     summary = FailedRun.from_record(failed, node)

@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
+from cronstable.model.end_cause import NO_CAUSE, EndCause
 from cronstable.model.policies import MIN_DEFERRAL, RetryPolicy
 from cronstable.model.runs import RunKey, Trigger
 
@@ -108,7 +109,7 @@ class Failed(Struct, frozen=True):
     key: RunKey
     retry_after: Seconds = 0.0
     exit_code: int | None = None
-    reason: str | None = None
+    cause: EndCause = NO_CAUSE
 
 
 class Succeeded(Struct, frozen=True):
@@ -271,14 +272,14 @@ def _fail(sequence: RetrySequence | None, event: Failed, now: float) -> tuple[Re
     if sequence is None or key.run_id not in sequence.members:
         return sequence, GiveUp()
     left = replace(sequence, members=sequence.members - {key.run_id})
-    if event.reason in left.policy.except_reasons:
+    if event.cause.kind in left.policy.except_kinds:
         return None, GiveUp()  # A manual run may have done the work too, so a waiting attempt ends with it.
     return (left, Nothing()) if left.waiting is not None else _arm_next(left, now, event)
 
 
 def _arm_next(sequence: RetrySequence, now: float, failed: Failed) -> tuple[RetrySequence | None, Action]:
     attempt = sequence.attempt + 1
-    if not sequence.policy.follows(sequence.attempt, failed.exit_code, failed.reason):
+    if not sequence.policy.follows(sequence.attempt, failed.exit_code, failed.cause):
         return None, GiveUp()
     at_least = min(failed.retry_after, sequence.policy.longest)
     delay = max(sequence.policy.compute_delay(attempt, sequence.first.run_id), at_least)

@@ -10,6 +10,7 @@ import pytest
 
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import Seconds
+from cronstable.model.end_cause import CANCELLED, REPLACED, EndCause
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
 from cronstable.process.spawn import SpawnFailed, SpawnSpec, Stream
@@ -277,8 +278,8 @@ def test_a_cancelled_run_is_neither_success_nor_failure() -> None:
 
         async def cancel() -> None:
             await stage.clock.sleep(2)
-            stage.cancellation.request("replaced")
-            stage.cancellation.request("a later reason")
+            stage.cancellation.request(REPLACED)
+            stage.cancellation.request(EndCause.parse("a later reason"))
 
         return await stage.run_beside(cancel)
 
@@ -294,9 +295,9 @@ def test_hurry_cuts_the_kill_timeout_short() -> None:
 
         async def cancel() -> None:
             await stage.clock.sleep(2)
-            stage.cancellation.request("stopping")
+            stage.cancellation.request(EndCause.parse("stopping"))
             await stage.clock.sleep(5)
-            stage.cancellation.request("told twice", grace=FORCED_KILL_GRACE)
+            stage.cancellation.request(EndCause.parse("told twice"), grace=FORCED_KILL_GRACE)
 
         record = await stage.run_beside(cancel)
         return record.duration
@@ -323,9 +324,9 @@ def test_a_later_request_can_shorten_the_kill_grace(first: float | None, later: 
 
         async def cancel() -> None:
             await stage.clock.sleep(2)
-            stage.cancellation.request("cancelled", grace=first)
+            stage.cancellation.request(CANCELLED, grace=first)
             await stage.clock.sleep(3)
-            stage.cancellation.request("the lease is lost", grace=later)
+            stage.cancellation.request(EndCause.parse("the lease is lost"), grace=later)
 
         return await stage.run_beside(cancel)
 
@@ -341,7 +342,7 @@ def test_a_lost_lease_shortens_the_kill_grace_after_a_timeout() -> None:
 
         async def lose() -> None:
             await stage.clock.sleep(5)
-            stage.cancellation.request("the lease is lost", grace=0.0)
+            stage.cancellation.request(EndCause.parse("the lease is lost"), grace=0.0)
 
         return await stage.run_beside(lose)
 
@@ -353,7 +354,7 @@ def test_a_cancellation_after_the_end_changes_nothing() -> None:
     async def play() -> RunRecord:
         stage = RunHarness()
         record = await stage.run()
-        stage.cancellation.request("too late")
+        stage.cancellation.request(EndCause.parse("too late"))
         return record
 
     assert run_scenario(play).outcome is Outcome.SUCCESS

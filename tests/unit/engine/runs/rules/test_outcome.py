@@ -2,10 +2,12 @@
 
 import pytest
 
+from cronstable.model.end_cause import NO_CAUSE, EndCause, EndKind
 from cronstable.model.job import JobOptions
 from cronstable.model.policies import FailsWhen
-from cronstable_daemon.engine.runs.rules.outcome import describe_timeout, find_fail_reason
+from cronstable_daemon.engine.runs.rules.outcome import find_cause, make_timeout_cause
 
+NO_USER = EndCause(EndKind.LAUNCH_FAILED, "no such user")
 DEFAULT = FailsWhen()
 NOTHING = FailsWhen(produces_stdout=False, produces_stderr=False, nonzero_return=False)
 
@@ -28,24 +30,21 @@ NOTHING = FailsWhen(produces_stdout=False, produces_stderr=False, nonzero_return
 def test_the_first_rule_that_matches_names_the_reason(
     rule: FailsWhen, code: int, produced: list[str], expected: str | None
 ) -> None:
-    assert find_fail_reason(JobOptions(fails_when=rule), code, produced) == expected
+    assert find_cause(JobOptions(fails_when=rule), code, produced) == EndCause.parse(expected)
 
 
 def test_a_detail_follows_the_rule_in_parentheses() -> None:
-    assert find_fail_reason(JobOptions(fails_when=DEFAULT), -100, [], describe_timeout(2.0)) == (
+    assert find_cause(JobOptions(fails_when=DEFAULT), -100, [], make_timeout_cause(2.0)).format() == (
         "failsWhen=nonzeroReturn and retcode=-100 (executionTimeout of 2 s expired)"
     )
 
 
 def test_launch_failure_fails_under_every_rule() -> None:
-    assert (
-        find_fail_reason(JobOptions(fails_when=NOTHING), 127, [], "launch failed: no such user")
-        == "launch failed: no such user"
-    )
+    assert find_cause(JobOptions(fails_when=NOTHING), 127, [], NO_USER).format() == "launch failed: no such user"
 
 
 def test_a_success_code_excuses_only_the_code() -> None:
     options = JobOptions(raw={"successExitCodes": [24, 127]})
-    assert find_fail_reason(options, 24, []) is None
-    assert find_fail_reason(options, 24, ["stderr"]) == "failsWhen=producesStderr and stderr is not empty"
-    assert find_fail_reason(options, 127, [], "launch failed") == "launch failed"
+    assert find_cause(options, 24, []) == NO_CAUSE
+    assert find_cause(options, 24, ["stderr"]).format() == "failsWhen=producesStderr and stderr is not empty"
+    assert find_cause(options, 127, [], NO_USER) == NO_USER
