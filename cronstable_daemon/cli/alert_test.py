@@ -16,9 +16,10 @@ from cronstable.config.model import Config
 from cronstable.model.job import Job, Json
 from cronstable.system.share_reads import ShareReads
 from cronstable_daemon.cli.job_names import suggest_job
+from cronstable_daemon.cli.loading import warn
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable_daemon.engine.runs.masking import SecretReader
-from cronstable_daemon.loading.loaders import load_now, load_plugins_and_warn, print_findings, warn
+from cronstable_daemon.loading.loaders import load_now, load_plugins_and_warn, print_findings
 from cronstable_daemon.loading.shares import load_in_time
 from cronstable_daemon.offline_reports.destinations import Destination, SampleBuilder, list_destinations
 from cronstable_daemon.offline_reports.idle_host import IdleHost

@@ -21,9 +21,10 @@ lazy from cronstable.model.finding import ProblemKind
 lazy from cronstable.model.printable import format_count
 lazy from cronstable.plugin.bugs import TRACEBACK_LOG
 lazy from cronstable_daemon.cli.completion import complete
+lazy from cronstable_daemon.cli.loading import load_once
 lazy from cronstable_daemon.cli.plugin_commands import list_plugin_commands
 lazy from cronstable_daemon.cli.subcommand import invoke
-lazy from cronstable_daemon.loading.loaders import load_once, print_findings
+lazy from cronstable_daemon.loading.loaders import print_findings
 
 LOG_FORMATS: Final = ("text", "json")
 LEVELS: Final = ("debug", "info", "warning", "error", "critical")

@@ -8,7 +8,7 @@ import click
 lazy from cronstable.config import Config, LoadResult, format_findings
 lazy from cronstable.config.model import Gap
 lazy from cronstable.model.finding import ProblemKind
-lazy from cronstable_daemon.loading.loaders import load_once
+lazy from cronstable_daemon.cli.loading import load_once
 
 _TIME_KEYS: Final = frozenset({"schedule", "timezone", "utc", "except", "after"})
 

@@ -6,7 +6,8 @@ import click
 
 from cronstable.config import compose_schema
 from cronstable.config.typed_variables import allow_variables
-from cronstable_daemon.loading.loaders import load_plugins_and_warn, warn
+from cronstable_daemon.cli.loading import warn
+from cronstable_daemon.loading.loaders import load_plugins_and_warn
 
 
 @click.command("schema")

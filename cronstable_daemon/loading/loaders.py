@@ -1,14 +1,11 @@
-"""Loads plugins and the configuration for commands, and prints their problems."""
+"""Loads plugins and the configuration on this machine, and prints their problems."""
 
 import os
 import socket
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 from typing import Any
-
-from msgspec import structs
 
 from cronstable.config import LoadResult, format_findings, load
 from cronstable.plugin.manager import Plugins, load_plugins
@@ -17,7 +14,6 @@ from cronstable.system.node_files import StateDirectoryFiles, locate_service_sto
 from cronstable.system.share_reads import ShareReads
 from cronstable_daemon.loading.shares import load_in_time
 from cronstable_daemon.system.import_record import ImportRecord
-lazy from cronstable.config.one_section import SectionReader
 lazy from cronstable_daemon.loading.keep_going import TolerantLoader
 lazy from cronstable_daemon.loading.section_record import SectionRecord
 
@@ -54,28 +50,6 @@ def create_loader(path: str, plugins: Plugins, *, keep_going: bool = False, **op
     if keep_going:
         read = TolerantLoader(read, plugins, SectionRecord(StateDirectoryFiles(os.environ, path)))
     return partial(load_in_time, read, ShareReads())
-
-
-def load_once(path: str, *, offline: bool = False) -> LoadResult:
-    """Load the configuration at ``path`` with the installed plugins. Warn on stderr about broken plugins."""
-    return create_loader(path, load_plugins_and_warn(warn), offline=offline)()
-
-
-def load_section(path: str, name: str) -> LoadResult:
-    """Load only the keys of a service's section. That needs no user, variable or secret file, not even its own."""
-    plugins = load_plugins(os.environ)
-    reader = partial(SectionReader, name=name, environ=os.environ)
-    unparsed = {
-        key: structs.replace(each, descriptor=replace(each.descriptor, parse=None))
-        for key, each in plugins.services.items()
-    }
-    plugins = structs.replace(plugins, services=unparsed)
-    return load_in_time(partial(load_now, path, plugins, make_reader=reader, offline=True), ShareReads())
-
-
-def warn(message: str) -> None:
-    """Print a warning on stderr."""
-    print(f"cronstable: warning: {message}", file=sys.stderr)
 
 
 def print_findings(result: LoadResult, form: str) -> None:

@@ -160,7 +160,7 @@ HERE_DOCUMENT = re.compile(
 INPUT = b"INPUT_FROM_CRONTAB="
 ASK = b"""\
 import time
-from cronstable_daemon.loading.loaders import load_once
+from cronstable_daemon.cli.loading import load_once
 from cronstable_daemon.system_cron import duplicates, machine, starts
 here = machine.Machine()
 active = duplicates.find_duplicates(load_once("/etc/cronstable.d").config.jobs, here, here.host)

@@ -16,9 +16,9 @@ from cronstable_daemon.cli.crontab_import.folder import import_into
 from cronstable_daemon.cli.crontab_import.names import choose_names
 from cronstable_daemon.cli.crontab_import.report import Reporter, say
 from cronstable_daemon.cli.crontab_import.yaml_text import choose_common_defaults, format_common_file
+from cronstable_daemon.cli.loading import load_once
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
 from cronstable_daemon.cli.service_user import PACKAGED_USER, explain_refused_users, find_service_user
-from cronstable_daemon.loading.loaders import load_once
 from cronstable_daemon.system_cron.jobs import Conversion, ImportedJob, list_changes
 from cronstable_daemon.system_cron.machine import Crontab, Machine, find_owner
 from cronstable_daemon.system_cron.marks import MARK

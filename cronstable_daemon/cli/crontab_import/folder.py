@@ -20,7 +20,8 @@ from cronstable_daemon.cli.crontab_import.drafts import Draft, has_room, select_
 from cronstable_daemon.cli.crontab_import.names import choose_names, take_name
 from cronstable_daemon.cli.crontab_import.report import Reporter, say
 from cronstable_daemon.cli.crontab_import.yaml_text import choose_own_defaults, format_own_file
-from cronstable_daemon.loading.loaders import load_once, print_findings
+from cronstable_daemon.cli.loading import load_once
+from cronstable_daemon.loading.loaders import print_findings
 from cronstable_daemon.system_cron.duplicates import find_duplicates
 from cronstable_daemon.system_cron.jobs import Conversion
 from cronstable_daemon.system_cron.machine import Crontab, Machine

@@ -16,11 +16,12 @@ from cronstable.system.text_files import MAX_CONFIG_BYTES
 from cronstable_daemon.cli.crontab_import import way_back
 from cronstable_daemon.cli.crontab_import.report import say
 from cronstable_daemon.cli.crontab_import.rewrite import Edit, apply_edits
+from cronstable_daemon.cli.loading import load_once
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
 from cronstable_daemon.cli.remote.node_options import select_node
 from cronstable_daemon.cli.service_user import explain_refused_users, find_service_user
 from cronstable_daemon.http_api.node import HealthJson
-from cronstable_daemon.loading.loaders import load_once, print_findings
+from cronstable_daemon.loading.loaders import print_findings
 from cronstable_daemon.system_cron import marks, notes, syntax
 from cronstable_daemon.system_cron.changes import Change, ChangeKind, find_changes
 from cronstable_daemon.system_cron.crons import Cron

@@ -28,7 +28,8 @@ from cronstable_daemon.cli.required_config import require_config
 from cronstable_daemon.http_api.jobs import JobJson
 from cronstable_daemon.http_api.node import WhoamiJson
 from cronstable_daemon.http_api.user_socket import USER_SOCKET
-lazy from cronstable_daemon.loading.loaders import create_loader, load_plugins_and_warn, load_section
+lazy from cronstable_daemon.cli.loading import load_section
+lazy from cronstable_daemon.loading.loaders import create_loader, load_plugins_and_warn
 
 URL_VARIABLE: Final = "CRONSTABLE_URL"
 TOKEN_VARIABLE: Final = "CRONSTABLE_TOKEN"

@@ -20,6 +20,7 @@ from cronstable.model.printable import format_count, format_names
 from cronstable.plugin.contract.state_store import StateStore, StoreInfo, Topology
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.system.clock import SystemClock
+from cronstable_daemon.cli.loading import load_once
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
 from cronstable_daemon.cli.state import archive, copy_mark
 from cronstable_daemon.cli.state import copy as copying
@@ -31,7 +32,6 @@ from cronstable_daemon.cli.state.located_store import LocatedStore
 from cronstable_daemon.cli.state.repeats import advise_on_repeats, find_newest_times, list_repeated_jobs
 from cronstable_daemon.engine.state.garbage_collection import Deleted, GarbageScan
 from cronstable_daemon.engine.state.rules.retention import Retention, find_former_nodes
-from cronstable_daemon.loading.loaders import load_once
 
 _log: Final = logging.getLogger("cronstable")
 

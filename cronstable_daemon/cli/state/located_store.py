@@ -5,8 +5,8 @@ from pathlib import Path
 
 from cronstable.config.model import StateConfig
 from cronstable.configured_store import ConfiguredStore
+from cronstable_daemon.cli.loading import load_once, load_section
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
-from cronstable_daemon.loading.loaders import load_once, load_section
 from cronstable_daemon.start.default_store import (
     FIRST_DEPLOYMENT,
     Owner,

@@ -24,6 +24,7 @@ from cronstable.model.state_words import name_record
 from cronstable.plugin.errors import PluginError
 from cronstable.process.posix_spawn import keep_descriptors_from_children
 from cronstable.process.spawn import SpawnFailed, clean_signal_state
+from cronstable_daemon.cli.loading import warn
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable_daemon.cli.remote.param_options import param_options, read_values
 from cronstable_daemon.cli.schedule_tools import read_clock
@@ -47,7 +48,7 @@ from cronstable_daemon.cli.trial.programs import compare_programs
 from cronstable_daemon.cli.trial.service import list_service_files, read_service_variables
 from cronstable_daemon.cli.trial.surprises import list_losses
 from cronstable_daemon.engine.runs.prepare import select_inherited
-from cronstable_daemon.loading.loaders import load_plugins_and_warn, warn
+from cronstable_daemon.loading.loaders import load_plugins_and_warn
 from cronstable_daemon.system.console import hold_standard_descriptors
 
 _PASS_PATH: Final = "add -e PATH if the daemon has your PATH, as in a container"

@@ -21,10 +21,10 @@ from cronstable.plugin.manager import Plugins
 from cronstable.process.user import UserSwitchError, read_own_variables, resolve_process_user
 from cronstable.system.share_reads import ShareReads
 from cronstable_daemon.cli.job_names import suggest_job
+from cronstable_daemon.cli.loading import warn
 from cronstable_daemon.cli.remote.start_options import check_range, choose_occurrence
 from cronstable_daemon.cli.remote.time_of_day import parse_moment
 from cronstable_daemon.cli.required_config import list_time_gaps, refuse_gaps, require_valid
-from cronstable_daemon.loading.loaders import warn
 from cronstable_daemon.loading.shares import load_in_time
 from cronstable_daemon.system.import_record import ImportRecord
 

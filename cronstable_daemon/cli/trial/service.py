@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 import click
 
 from cronstable.system.text_files import read_leniently
+from cronstable_daemon.cli.loading import warn
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
-from cronstable_daemon.loading.loaders import warn
 
 _FILES: Final = ("/etc/default/cronstable", "/etc/default/cronstable-site")
 _PIECE: Final = r"""[ \t]*+(?:'([^']*)'?|"((?:\\.|[^"\\])*)"?|((?:[ \t]*+(?:\\.|[^\\ \t\r\n]))++))"""

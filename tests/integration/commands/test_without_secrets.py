@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from cronstable_daemon.cli import subcommand
-from cronstable_daemon.loading.loaders import load_once
+from cronstable_daemon.cli.loading import load_once
 from tests.packaging.pages import REPO
 
 JOB = {"name": "job", "command": "true", "schedule": "@daily"}

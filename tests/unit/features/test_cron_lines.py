@@ -5,8 +5,8 @@ import socket
 import pytest
 
 from cronstable.config import format_findings
+from cronstable_daemon.cli.loading import load_once
 from cronstable_daemon.features.cron_lines import advisories
-from cronstable_daemon.loading.loaders import load_once
 from cronstable_daemon.system_cron.machine import Machine
 
 LINES = "0 3 * * * root pay --token hunter2\n0 4 * * * root bill\n"

@@ -10,9 +10,9 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec import structs
 
+from cronstable_daemon.cli.loading import load_once
 from cronstable_daemon.lifecycle.identity import DaemonNames, list_daemon_names
 from cronstable_daemon.lifecycle.instance_lock import InstanceLock
-from cronstable_daemon.loading.loaders import load_once
 from cronstable_daemon.system.directory_names import DirectoryNames
 from cronstable_daemon.system.machine_names import Holder
 from tests.daemons import virtual

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 
 from cronstable.config import format_findings
 from cronstable.config.plugin_uses import import_used
+from cronstable_daemon.cli.loading import load_once
 from cronstable_daemon.cli.plugins import plugins_command
-from cronstable_daemon.loading.loaders import load_once
 
 HEADER = """
 from cronstable.api import *

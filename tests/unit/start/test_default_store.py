@@ -12,9 +12,10 @@ from cronstable.configured_store import ConfiguredStore
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import load_plugins
 from cronstable.system import node_files
+from cronstable_daemon.cli.loading import load_once
 from cronstable_daemon.cli.state.commands import state_command
 from cronstable_daemon.lifecycle.identity import list_daemon_names
-from cronstable_daemon.loading.loaders import create_loader, load_once
+from cronstable_daemon.loading.loaders import create_loader
 from cronstable_daemon.start.default_store import DefaultStore
 from cronstable_daemon.system.directory_names import DirectoryNames
 

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from cronstable_daemon.cli.crontab_import.command import crontab_command
 from cronstable_daemon.cli.crontab_import.switch import switch_command
-from cronstable_daemon.loading.loaders import load_once
+from cronstable_daemon.cli.loading import load_once
 from cronstable_daemon.system_cron.machine import Machine
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="cron reads only the files of root")

@@ -5,8 +5,8 @@ import re
 import pytest
 
 from cronstable.config import format_findings
+from cronstable_daemon.cli.loading import load_once
 from cronstable_daemon.features.cron_lines import advisories
-from cronstable_daemon.loading.loaders import load_once
 from cronstable_daemon.system_cron.changes import find_changes
 from cronstable_daemon.system_cron.marks import MARK
 from tests.unit.cli.crontab_import.machines import DEBIAN, SPOOL, as_root

@@ -32,7 +32,7 @@ class Facts(TypedDict):
 def describe(folder: str) -> Facts:
     from cronstable.config import format_findings
     from cronstable.model.job_edits import list_counted
-    from cronstable_daemon.loading.loaders import load_once
+    from cronstable_daemon.cli.loading import load_once
 
     result = load_once(folder)
     if (config := result.config) is None:
