@@ -6,7 +6,7 @@ that text's parts.
 
 import re
 from dataclasses import dataclass, replace
-from enum import StrEnum, auto
+from enum import StrEnum
 from functools import cache, lru_cache
 from typing import Final, Literal
 
@@ -14,31 +14,31 @@ from typing import Final, Literal
 class EndKind(StrEnum):
     """What has ended or failed a run. Later releases may add members."""
 
-    NONE = auto()
+    NONE = "none"
     """The row has no ``fail_reason``."""
-    EXIT_CODE = auto()
-    WROTE_TO_STDOUT = auto()
-    WROTE_TO_STDERR = auto()
-    ERROR_ON_STDOUT = auto()
+    EXIT_CODE = "exit_code"
+    WROTE_TO_STDOUT = "wrote_to_stdout"
+    WROTE_TO_STDERR = "wrote_to_stderr"
+    ERROR_ON_STDOUT = "error_on_stdout"
     """The stream has a text of ``failsWhen.outputContains``."""
-    ERROR_ON_STDERR = auto()
-    ALWAYS = auto()
+    ERROR_ON_STDERR = "error_on_stderr"
+    ALWAYS = "always"
     """The job has ``failsWhen.always``."""
-    TIMEOUT = auto()
-    MEMORY_LIMIT = auto()
-    LAUNCH_FAILED = auto()
-    LOST = auto()
+    TIMEOUT = "timeout"
+    MEMORY_LIMIT = "memory_limit"
+    LAUNCH_FAILED = "launch_failed"
+    LOST = "lost"
     """The runner presumes a failure, because its engine has no result."""
-    NODE_DOWN = auto()
+    NODE_DOWN = "node_down"
     """The node went down during the run."""
-    MAY_HAVE_STARTED = auto()
+    MAY_HAVE_STARTED = "may_have_started"
     """The node went down, and no start is known."""
-    INTERRUPTED = auto()
+    INTERRUPTED = "interrupted"
     """Any other interruption."""
-    CANCELLED = auto()
-    REPLACED = auto()
+    CANCELLED = "cancelled"
+    REPLACED = "replaced"
     """The run was ended for another run of its job."""
-    OTHER = auto()
+    OTHER = "other"
     """Only the detail says what has happened."""
 
 

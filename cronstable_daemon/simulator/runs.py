@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
+from cronstable.model.end_cause import EndCause
 from cronstable.model.job import Job
 from cronstable.model.policies import read_retry_policy
 from cronstable.model.rows import make_skipped_row
@@ -231,7 +232,7 @@ class SimScheduler:
         self._process.start(self._run(run, attempt, decision, claim))
         return decision
 
-    def end(self, job: str, run_id: str, reason: str) -> None:
+    def end(self, job: str, run_id: str, cause: EndCause) -> None:
         for run in self._runs.get(job, []):
             if run.key.run_id == run_id:
                 run.cancelled = True

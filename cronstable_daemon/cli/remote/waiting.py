@@ -2,7 +2,7 @@
 
 import signal
 from collections.abc import Iterator, Sequence
-from typing import Final, NotRequired, cast
+from typing import Final, NotRequired
 
 from cronstable.model.decision import Reason, because
 from cronstable.model.end_cause import EndCause
@@ -94,7 +94,7 @@ def _explain_skipping_run(run: AnyRun | ActiveRunJson) -> str:
 
 def format_result(run: RunRowJson | ActiveRunJson) -> str:
     """Return a run's state, followed by its duration and the cause of its failure if it has them."""
-    cause = EndCause.parse(cast("str | None", run.get("fail_reason")))
+    cause = EndCause.parse(run.get("fail_reason"))
     state = name_json_row(run)
     text = state
     if duration := format_duration(run.get("duration")):

@@ -13,7 +13,7 @@ from cronstable.messages.variables import template_variables
 from cronstable.model.hooks import Alert, JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.output import DISCARDED, OUTPUT_TAIL, truncate_output
-from cronstable.model.runs import INTERRUPTED, Outcome, Resources, RunKey, RunRecord, Trigger
+from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss, Report
 
 WALL = 1_767_225_600.0
@@ -87,7 +87,7 @@ def test_a_message_with_a_part_of_the_output_has_the_command_for_the_rest(stdout
 
 @pytest.mark.parametrize("is_captured", [True, False])
 def test_the_message_of_an_interrupted_run_has_the_command_for_its_log(is_captured):
-    record = replace(RECORD, outcome=Outcome.UNKNOWN, fail_reason=INTERRUPTED, stdout=None, stderr=None)
+    record = replace(RECORD, outcome=Outcome.UNKNOWN, fail_reason="interrupted", stdout=None, stderr=None)
     lost = report(record=record)
     lost = replace(lost, job=replace(lost.job, options=JobOptions(capture_stdout=is_captured)))
     text = str(template_variables(lost)["message"])
@@ -166,7 +166,7 @@ def test_a_late_report_has_plain_words_and_the_last_success_and_keeps_its_variab
     assert found["fail_reason"] == found["fail_text"] == f"{check}: 600 s, the limit is 60 s"
 
 
-@pytest.mark.parametrize("reason", [INTERRUPTED, "how it ended is not known"])
+@pytest.mark.parametrize("reason", ["interrupted", "how it ended is not known"])
 def test_a_run_without_a_result_was_interrupted(reason: str) -> None:
     hook = report(record=replace(RECORD, outcome=Outcome.UNKNOWN, exit_code=None, fail_reason=reason))
     for each in hook, replace(hook, event="onPermanentFailure"), replace(hook, alert=Alert("failing", 1, WALL)):

@@ -11,7 +11,6 @@ import pytest
 from cronstable.api import Alert, NotifierBackend, Outcome, Report, RunKey, RunRecord, shorten_group, template_variables
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.messages.group_text import INCIDENTAL
-from cronstable.model.runs import INTERRUPTED
 from cronstable_daemon.engine.reporting.group_contents import format_repair, make_group
 from cronstable_daemon.engine.reporting.group_window import takes_groups
 from tests.daemons import DUE, get_plugins, make_job
@@ -171,7 +170,7 @@ def test_the_dashboard_ignores_the_same_parts_of_an_error():
     assert f"const INCIDENTAL = /{INCIDENTAL.pattern}/g;" in script
 
 
-@pytest.mark.parametrize("reason", [INTERRUPTED, "how it ended is not known"])
+@pytest.mark.parametrize("reason", ["interrupted", "how it ended is not known"])
 def test_the_command_leaves_out_a_run_that_may_have_succeeded(reason):
     lost = fail("pay", outcome=Outcome.UNKNOWN, fail_reason=reason, exit_code=None)
     variables = read([fail("backup"), lost])
