@@ -7,7 +7,7 @@ because the schema decides what ``on``, ``08:30``, ``010`` or ``1e3`` mean.
 
 import re
 from array import array
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Final
 
 import yaml
@@ -24,6 +24,9 @@ from cronstable.system.text_files import find_bad_byte
 _LINE_END: Final = "\r\n|[\r\n\x85\u2028\u2029]"
 _LAYOUT: Final = rf"(?<![^\r\n])[- {SPACES}]*(?:\w+:[ {SPACES}]*)?"
 """The indentation of a line, with its list marker, its key and the space after it."""
+
+IGNORED_PREFIX: Final = "x-"
+"""A top-level key that begins so is left out of the document. It can hold anchors."""
 
 _TAG: Final = "tag:yaml.org,2002:"
 _COLUMN_BITS: Final = 20
@@ -84,6 +87,17 @@ class YamlDocument(Struct):
             steps += 1
         return (*place, steps)
 
+    def keep_keys(self, kept: Container[str]) -> None:
+        """Remove the other top-level keys."""
+        assert self.root is not None
+        selected = Map()
+        selected.at = len(self.positions)
+        for i, (key, value) in enumerate(self.root.items()):
+            if key in kept:
+                selected[key] = value
+                self.positions.append(self.positions[self.root.at + i])
+        self.root = selected
+
     def add(self, line: int, column: int, message: str, *, hint: str | None = None) -> None:
         """Record an error at a position in the file."""
         self.findings.append(Finding(self.file, line, column, (), message, hint=hint))
@@ -125,6 +139,7 @@ def _parse_text(file: str, text: str) -> YamlDocument:
         # PyYAML lacks libyaml if pip had to build it, as for a Python that has no wheel of it.
         parser = yaml.CBaseLoader(text) if yaml.__with_libyaml__ else yaml.BaseLoader(text)
         document.root = _Builder(document, parser.get_event, text).build()
+        document.keep_keys({key for key in document.root if not key.startswith(IGNORED_PREFIX)})
     except _ParseAborted:
         document.root = None
     except ReaderError as error:

@@ -45,8 +45,8 @@ def list_gaps(
 def _is_in_force(layer: Layer, path: KeyPath, layers: Sequence[Layer]) -> bool:
     """Return False if an earlier one of the ``layers`` replaces the value that ``layer`` has at ``path``."""
     match path:
-        case ("environment", int(i), *_):
-            found = find_variable(layers, layer.list_variables()[i] or "")
+        case ("environment", step, *_):
+            found = find_variable(layers, layer.list_variables().get(step, ""))
             return found is None or found[0] is layer
     # Other lists are concatenated.
     return any(isinstance(step, int) for step in path) or locate(layers, path)[0] is layer

@@ -140,6 +140,17 @@ class Interpolator(Struct):
                 else:
                     self._expand_node("", item, (*path, i))
 
+    def _expand_variables(self, variables: Map, path: KeyPath) -> None:
+        """Expand the map form of ``environment``. Its keys are the user's names, and mean nothing to the host."""
+        for name, value in variables.items():
+            if isinstance(value, str):
+                variables[name] = self.expand(value, (*path, name), name)
+                continue
+            self._expand_node("", value, (*path, name))
+            if isinstance(value, Map) and list(value) == ["fromEnvVar"]:
+                # As a reference, the variable is reported, skipped and withheld like any other.
+                value["value"] = self.substitute(f"${{{value.pop('fromEnvVar')}}}", (*path, name))[0]
+
     def _expand_mapping(self, node: Map, path: KeyPath, *, has_command: bool) -> None:
         in_runner = len(path) > 2 and path[0] == "jobs" and path[2] in self.verbatim
         for key, value in node.items():
@@ -147,7 +158,9 @@ class Interpolator(Struct):
                 continue
             if has_command and key in _SHELL_KEYS and not isinstance(value, Map):
                 continue
-            if isinstance(value, str) and in_runner and "$" in value and self.find_rule((*path, key)).template:
+            if has_command and key == "environment" and isinstance(value, Map):
+                self._expand_variables(value, (*path, key))
+            elif isinstance(value, str) and in_runner and "$" in value and self.find_rule((*path, key)).template:
                 node[key] = self._expand_template(value, (*path, key))
             elif isinstance(value, str):
                 # `value` belongs to an entry of `environment`, or to a secret.

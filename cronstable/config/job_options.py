@@ -12,7 +12,7 @@ from msgspec import Struct, field
 
 from cronstable.config.envfile import EnvFileError, parse_env_file
 from cronstable.config.inherited_reporters import check_inheritance, inherit_reporters
-from cronstable.config.merge import Layer, deep_merge
+from cronstable.config.merge import Layer, deep_merge, list_environment
 from cronstable.config.problems import HostProblem, LookupProblem, classify_read_error
 from cronstable.config.report_sections import check_observer, check_reporters
 from cronstable.config.shell_text import hint_at_home
@@ -113,6 +113,7 @@ class OptionsBuilder(Struct):
         """Return the options for a job's keys (without name, command and schedule). Equal keys share one object."""
         key = defaults.key + digest(keys)
         if key not in self._cache:
+            keys = list_environment(keys)
             merged = deep_merge(defaults.merged, keys) if defaults.merged else keys
             for name in DROPPABLE_LISTS:
                 if keys.get(name) == []:
@@ -150,6 +151,7 @@ class OptionsBuilder(Struct):
         if isinstance(environment, list):
             entries = [each for each in environment if isinstance(each, dict)]
         fields["environment"], fields["secret_files"] = _split_variables(entries)
+        fields["masked_variables"] = tuple(str(each["key"]) for each in entries if each.get("is_masked"))
         directory = fields.get("working_directory")
         # With a `user`, each run looks up the home on its own node.
         if isinstance(directory, str) and fields.get("user") is None:
@@ -243,7 +245,7 @@ class OptionsBuilder(Struct):
             if not name or "=" in name or "\0" in name or "\0" in str(entry.get("value")):
                 yield Problem(path, "the name is empty or contains `=`, or the entry has a NUL")
             elif file is None and "value" not in entry:
-                yield Problem(path, "`value` is missing", hint="add `value`, or `fromFile` for a secret")
+                yield Problem(path, "`value` is missing", hint=_hint_at_value(name))
             elif file is not None and "value" in entry:
                 yield Problem(path, "has both `value` and `fromFile`", hint="keep only one of them")
             elif file == "":
@@ -316,6 +318,10 @@ def _split_variables(entries: Sequence[Mapping[str, Json]]) -> tuple[_Pairs, _Pa
     files = {name: str(entry["fromFile"]) for name, entry in last.items() if "fromFile" in entry}
     values = ((sys.intern(str(entry["key"])), str(entry["value"])) for entry in entries if "value" in entry)
     return tuple(pair for pair in values if pair[0] not in files), tuple(files.items())
+
+
+def _hint_at_value(name: str) -> str:
+    return f'give it a text, "" to empty it, "${{{name}}}" to pass on that of the daemon, or `fromFile` for a secret'
 
 
 def _has_threshold(sla: Json) -> bool:

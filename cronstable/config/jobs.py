@@ -12,7 +12,7 @@ from cronstable.config.calendars import Calendars, FreeDays
 from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.job_options import DROPPABLE_LISTS, FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.leader_jobs import excuse_on_follower, follows_leader, is_unrunnable
-from cronstable.config.merge import Layer, deep_merge, locate, locate_variable
+from cronstable.config.merge import Layer, deep_merge, list_environment, locate, locate_variable
 from cronstable.config.model import Findings
 from cronstable.config.own_host import follow_hostname
 from cronstable.config.pasted import name_character
@@ -426,4 +426,4 @@ class MergedJobs(Sequence[dict[str, Json]]):
         return self._merge(self._jobs[index])
 
     def _merge(self, job: Json) -> dict[str, Json]:
-        return deep_merge(self._defaults, job) if isinstance(job, dict) else {}
+        return deep_merge(self._defaults, list_environment(job)) if isinstance(job, dict) else {}

@@ -21,7 +21,7 @@ from cronstable.config.job_options import FileDefaults, OptionsBuilder, digest
 from cronstable.config.jobs import JobCollector, MergedJobs
 from cronstable.config.leader_jobs import check_fixed_leader, list_account_files
 from cronstable.config.limits import MAX_DEFAULTS, MAX_INCLUDE_DEPTH, MAX_JOBS, TOO_MANY_JOBS
-from cronstable.config.merge import Layer, deep_merge
+from cronstable.config.merge import Layer, deep_merge, list_environment
 from cronstable.config.model import Config, Findings, LoadAborted, LoadResult
 from cronstable.config.named_variables import pass_named_variables
 from cronstable.config.own_host import find_own_host
@@ -510,7 +510,7 @@ def _read_defaults(document: YamlDocument, section: str, checked: Validation) ->
         return FileDefaults()
     paths = (*checked.invalid_paths, *(problem.path for problem in checked.problems))
     bad = {path[1] for path in paths if len(path) > 1 and path[0] == section}
-    valid = {key: value for key, value in written.items() if key not in bad}
+    valid = list_environment({key: value for key, value in written.items() if key not in bad})
     return FileDefaults(valid, (Layer(document, (section,)),), digest(valid), levels=(valid,))
 
 

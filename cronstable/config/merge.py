@@ -10,6 +10,25 @@ from cronstable.model.finding import KeyPath
 from cronstable.model.job import Json
 
 
+def list_environment(keys: Mapping[str, Json]) -> Mapping[str, Json]:
+    """Return a job's keys with ``environment`` as a list of entries, which is the form that is merged.
+
+    The entry of a secret that is not in a file gets ``is_masked``, which no file can write.
+    """
+    written = keys.get("environment")
+    if not isinstance(written, dict):
+        return keys
+    return {**keys, "environment": [{"key": name, **_read_variable(value)} for name, value in written.items()]}
+
+
+def _read_variable(written: Json) -> Mapping[str, Json]:
+    if written is None:
+        return {}
+    if not isinstance(written, dict):
+        return {"value": written}
+    return written if "fromFile" in written else {**written, "is_masked": True}
+
+
 def deep_merge(base: Mapping[str, Json], over: Mapping[str, Json]) -> dict[str, Json]:
     """Merge ``over`` into a copy of ``base``.
 
@@ -61,25 +80,28 @@ class Layer(Struct, frozen=True):
         """Return True if the key at ``path`` is written in this layer."""
         return self.document.locate((*self.prefix, *path))[2] == len(self.prefix) + len(path)
 
-    def list_variables(self) -> list[str | None]:
-        """Return the name of each entry of ``environment``, or None for an invalid entry."""
+    def list_variables(self) -> dict[str | int, str]:
+        """Return the name of each valid entry of ``environment``, by its key in the map or its index in the list."""
         entries = self.keys.get("environment")
+        if isinstance(entries, dict):
+            return {name: name for name in entries}
         if not isinstance(entries, list):
-            return []
+            return {}
         names = (each.get("key") if isinstance(each, dict) else None for each in entries)
-        return [name if isinstance(name, str) else None for name in names]
+        return {i: name for i, name in enumerate(names) if isinstance(name, str)}
 
 
-def find_variable(layers: Sequence[Layer], name: str) -> tuple[Layer, int] | None:
-    """Return the layer and the index of the entry of ``environment`` that sets a variable, or None."""
+def find_variable(layers: Sequence[Layer], name: str) -> tuple[Layer, str | int] | None:
+    """Return the layer and the key or index of the entry of ``environment`` that sets a variable, or None."""
     for layer in layers:
-        if name in (names := layer.list_variables()):
-            return layer, len(names) - 1 - names[::-1].index(name)
+        for step, own_name in reversed(layer.list_variables().items()):
+            if own_name == name:
+                return layer, step
     return None
 
 
 def locate_variable(layers: Sequence[Layer], path: KeyPath) -> tuple[Sequence[Layer], KeyPath]:
-    """Replace a variable's name in a path by the index of its entry, and return the layer of that entry alone."""
+    """Replace a variable's name in a path by the key or index of its entry, and return that entry's layer alone."""
     match path:
         case ("environment", str(name), *rest) if (found := find_variable(layers, name)) is not None:
             return [found[0]], ("environment", found[1], *rest)

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from msgspec import Struct, field
 
+from cronstable.config.document import IGNORED_PREFIX
 from cronstable.cron.lengths import LENGTH_PATTERN, SECONDS_FORMAT
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import MASK_KEY, Json
@@ -138,6 +139,7 @@ def compose_schema(plugins: Plugins) -> dict[str, Json]:
     if composed.schedule_keys:
         any_of = [{"required": [key]} for key in ("schedule", *sorted(composed.schedule_keys))]
         job |= {"required": ["name"], "anyOf": any_of}
+    schema["patternProperties"] = {f"^{IGNORED_PREFIX}": {"description": "Ignored, so that it can hold YAML anchors."}}
     _list_backends(schema, "cluster", [name for name in plugins.election_backends if name != "none"])
     _list_backends(schema, "state", list(plugins.state_stores))
     with_lengths: dict[str, Json] = _allow_lengths(schema)

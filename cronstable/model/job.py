@@ -43,6 +43,7 @@ class JobOptions:
     ``from_crontab``: the job is a line of a crontab.
     ``rule_keys``: the settings of the job's admission rules, for the job-set ID and the job's definition.
     ``secret_files``: the name and the file of each variable that comes ``fromFile``. ``environment`` has the others.
+    ``masked_variables``: the names of those in ``environment`` that are written as secrets.
     ``is_stdout_implied``: the job has no ``captureStdout``, so ``capture_stdout`` is true only with a log store.
     ``starts_in_home``: the job has no ``working_directory``, and starts in its ``HOME`` if a run can enter that.
     ``has_other_user``: ``user`` names another user than the daemon's own.
@@ -87,6 +88,7 @@ class JobOptions:
     named_variables: tuple[str, ...] = field(default=(), compare=False, repr=False)
     is_alert_implied: bool = field(default=False, compare=False, repr=False)
     merged_hooks: Mapping[str, Json] = field(default_factory=lambda: _NO_KEYS, repr=False)
+    masked_variables: tuple[str, ...] = field(default=(), repr=False)
 
     @property
     def archive_output(self) -> bool:

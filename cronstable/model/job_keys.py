@@ -209,8 +209,20 @@ _BASICS: Final = (
         "environment",
         InId.SPECIAL,
         {
-            "type": "array",
+            "type": ["object", "array"],
             "description": "Environment variables. They override those of the daemon and of `env_file`.",
+            "additionalProperties": {
+                "type": ["string", "object", "null"],
+                "description": "A text, or a secret with one source. A secret is masked in the job's output.",
+                "properties": {
+                    "value": {"type": "string", "writeOnly": True},
+                    "fromFile": {"type": "string"},
+                    "fromEnvVar": {"type": "string", "pattern": "^[A-Za-z_][A-Za-z0-9_]*$"},
+                },
+                "minProperties": 1,
+                "maxProperties": 1,
+                "additionalProperties": False,
+            },
             "items": {
                 "type": "object",
                 "properties": {
@@ -228,7 +240,7 @@ _BASICS: Final = (
                 "required": ["key"],
                 "additionalProperties": False,
             },
-            "examples": [[{"key": "LANG", "value": "C.UTF-8"}]],
+            "examples": [{"LANG": "C.UTF-8"}, [{"key": "LANG", "value": "C.UTF-8"}]],
         },
         default=(),
         field="environment",

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.config.document import Map, YamlDocument, parse
+from cronstable.config.document import IGNORED_PREFIX, Map, YamlDocument, parse
 from cronstable.config.files import Source
 from cronstable.config.schema import ComposedSchema
 from cronstable.model.finding import Severity
@@ -46,6 +46,11 @@ def has_syntax_error(document: YamlDocument) -> bool:
     return any(finding.severity is Severity.ERROR for finding in document.findings)
 
 
+def holds_anchors(block: str) -> bool:
+    """Return True for the text of a top-level key that the loader ignores."""
+    return block.lstrip("\"'").startswith(IGNORED_PREFIX)
+
+
 def keep_blocks(text: str, is_kept: Callable[[str], bool]) -> str:
     """Return the text with only some of its top-level keys. Blank lines replace the others, to keep line numbers."""
     return "".join(block if is_kept(block) else "\n" * block.count("\n") for block in _BLOCK_START.split(text))
@@ -58,6 +63,8 @@ def remove_jobs(source: Source, text: str, keys: TopKeys) -> Source | None:
     document, removed = source.document, set[str]()
 
     def is_section(block: str) -> bool:
+        if holds_anchors(block):
+            return True  # A section may refer to them.
         found = _BLOCK_KEY.match(block)
         key = found[1] if found else ""
         is_mapping = _MAPPING_BLOCK.match(_COMMENT_LINE.sub("", block)) is not None
@@ -74,20 +81,9 @@ def remove_jobs(source: Source, text: str, keys: TopKeys) -> Source | None:
     if any(key not in kept for key in _find_vital_keys(text)):
         return None
     removed.update(document.root.keys() - kept)
-    document.root = _select_keys(document, document.root, kept)
+    document.keep_keys(kept)
     return Source(source.path, document, removed_keys=frozenset(removed))
 
 
 def _find_vital_keys(text: str) -> Iterator[str]:
     return (key for key in _NESTING_KEY.findall(_COMMENT_LINE.sub("", text)) if key in _VITAL)
-
-
-def _select_keys(document: YamlDocument, root: Map, kept: Collection[str]) -> Map:
-    """Return a mapping with some keys of ``root``. Their positions are added to the document."""
-    selected = Map()
-    selected.at = len(document.positions)
-    for i, (key, value) in enumerate(root.items()):
-        if key in kept:
-            selected[key] = value
-            document.positions.append(document.positions[root.at + i])
-    return selected

@@ -7,7 +7,7 @@ from typing import Final
 from cronstable.config.document import parse
 from cronstable.config.files import Reader, Source
 from cronstable.plugin.hints import SHARED_DEFAULTS
-from cronstable_daemon.loading.file_parts import has_syntax_error, keep_blocks
+from cronstable_daemon.loading.file_parts import has_syntax_error, holds_anchors, keep_blocks
 
 _SHARED_ALERT: Final = re.compile(
     rf"(?m)^{SHARED_DEFAULTS}:.*\n(?:(?:[ \t#].*)?\n)*?"
@@ -27,8 +27,14 @@ class SalvagingReader(Reader):
         if not has_syntax_error(source.document):
             return source
 
+        anchors: list[str] = []
+
         def is_valid(block: str) -> bool:
-            return not has_syntax_error(parse(path, block))
+            if has_syntax_error(parse(path, "".join([*anchors, block]))):
+                return False
+            if holds_anchors(block):
+                anchors.append(block)
+            return True
 
         salvaged = keep_blocks(text, is_valid)
         shared = _SHARED_ALERT.search(text)

@@ -53,6 +53,7 @@ class Rule:
     - ``opaque``: the schema names no type, so scalars follow YAML 1.2.
     - ``seconds``: the value is a number of seconds, and may be written as a length.
     - ``path``: a relative value starts at the configuration file. With ``config_file``, that file must be readable.
+    - ``is_resolved``: the interpolator must see the value, even if it has no ``$``.
     - ``secret``: the value is the source of a secret.
     - ``template``: the value is a Jinja2 template.
     """
@@ -72,6 +73,7 @@ class Rule:
         self.seconds = schema.get("format") == SECONDS_FORMAT
         self.config_file = schema.get("format") == "config-file"
         self.path = self.config_file or key in PATH_KEYS
+        self.is_resolved = self.path or key == "fromEnvVar"
         self.template = schema.get("contentMediaType") == "text/x-jinja2"
         properties: Mapping[str, JsonSchema] = schema.get("properties", {})
         self._properties = properties
@@ -132,7 +134,7 @@ class Converter:
             if child is None:
                 add((key, _UNKNOWN))
             elif type(value) is str:
-                if "$" in value or "`" in value or child.path:
+                if "$" in value or "`" in value or child.is_resolved:
                     self.needs_interpolation = True
                 if child.text and len(child.types) == 1:
                     add(key)

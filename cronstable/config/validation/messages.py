@@ -168,6 +168,8 @@ def _explain_type(error: _SchemaFailure) -> Iterator[Problem]:
         hint = "write `fromFile` in place of `value`, and not below it"
     if isinstance(error.instance, str) and "fromEnvVar" in error.schema.get("properties", {}):
         hint = "write `{value: ...}`, `{fromFile: ...}` or `{fromEnvVar: ...}`"
+    if error.path[-2:-1] == ("environment",) and isinstance(error.instance, str):
+        hint = "write a map without dashes, such as `NAME: value`"
     if error.path[-2:] == ("schedule", "at") and isinstance(error.instance, list):
         hint = "write `schedule: [{at: ...}, {at: ...}]`"
     yield Problem(error.path, f"must be {wanted}{actual}", hint=hint)
@@ -179,9 +181,6 @@ def _suggest_list(error: _SchemaFailure, types: list[str]) -> str | None:
         return None
     if items.get("type") == "object" and isinstance(error.instance, dict):
         keys = list(items.get("required") or items.get("properties", {}))
-        if keys[:1] == ["key"] and "value" in items.get("properties", {}) and error.instance:
-            first = next(iter(error.instance))
-            return f"write a list of pairs: `- key: {first}` and below it `value: ...`"
         return f"write a list of mappings, each with {', '.join(f'`{key}`' for key in keys)}"
     if isinstance(error.instance, dict) or items.get("type") == "object":
         return None

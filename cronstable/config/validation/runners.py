@@ -7,6 +7,7 @@ from msgspec import Struct
 
 from cronstable.config.job_options import OptionsBuilder
 from cronstable.config.plugin_failures import describe_plugin_failure
+from cronstable.config.merge import list_environment
 from cronstable.config.problems import LookupProblem, classify_read_error
 from cronstable.config.schema import fill_defaults
 from cronstable.config.shell_text import hint_at_home
@@ -85,11 +86,12 @@ def _check_process_keys(backend: RunnerBackend, job: Mapping[str, Json]) -> Iter
     for key in PROCESS_KEYS:
         if job.get(key) is not None and job[key] is not False:
             yield refuse(key, f"remove `{key}`, or set it where `{backend.name}` does the work")
-    entries = job.get("environment")
-    for i, entry in enumerate(entries if isinstance(entries, list) and not backend.secret_variables else ()):
+    entries = list_environment(job).get("environment")
+    for entry in entries if isinstance(entries, list) and not backend.secret_variables else ():
         if isinstance(entry, dict) and "fromFile" in entry:
             hint = f"remove the entry, and provide the secret {_say_where_secrets_go(backend)}"
-            yield Problem(("environment", i, "fromFile"), f"`{backend.name}` takes no secret variable", hint=hint)
+            path = ("environment", str(entry["key"]), "fromFile")
+            yield Problem(path, f"`{backend.name}` takes no secret variable", hint=hint)
 
 
 def _check_ignored_keys(backend: RunnerBackend, job: Mapping[str, Json]) -> Iterator[Problem]:

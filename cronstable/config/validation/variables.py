@@ -79,11 +79,12 @@ class VariableChecks(Struct):
             for path, name in self._references.get((layer.document.file, layer.prefix), ()):
                 if (problem := self._check_reference(job, layers, path, name)) is not None:
                     self.job_set.report_once(layer, problem)
-            last = {name: i for i, name in enumerate(layer.list_variables())}
-            for i, key in enumerate(layer.list_variables()):
-                if key is not None and i < last[key]:
+            names = layer.list_variables()
+            last = {name: step for step, name in names.items()}
+            for step, key in names.items():
+                if step != last[key]:
                     message = f"this value of {key} has no effect, because a later entry has the same key"
-                    self.job_set.report_once(layer, _advise(("environment", i), message, "remove one of them"))
+                    self.job_set.report_once(layer, _advise(("environment", step), message, "remove one of them"))
 
     def _check_reference(self, job: Job, layers: Sequence[Layer], path: KeyPath, name: str) -> Problem | None:
         options, reads = job.options, f"`${{{name}}}` reads the daemon's environment when the file is read"
@@ -95,9 +96,10 @@ class VariableChecks(Struct):
         if _RUN_VARIABLE.fullmatch(name) or name in ("CRONSTABLE_SCHEDULED_DATE", "CRONSTABLE_TIMEZONE"):
             return _advise(path, f"{reads}, and not the variable of a run", hint)
         if (found := find_variable(layers, name)) is not None:
-            layer, i = found
+            layer, step = found
+            references = self._references.get((layer.document.file, layer.prefix), ())
             # An entry may take its own value from the daemon's variable of the same name.
-            if (("environment", i, "value"), name) not in self._references.get((layer.document.file, layer.prefix), ()):
+            if not any(place[:2] == ("environment", step) and used == name for place, used in references):
                 return _advise(path, f"{reads}, and not the job's `environment`", f"write the whole value, or {hint}")
         elif name in self.job_set.options.env_names.get(options.env_file or "", ()):
             return _advise(path, f"{reads}, and not the job's `env_file`", f"write the whole value, or {hint}")

@@ -121,7 +121,7 @@ class Trial:
         mask = self._secrets.open(structs.replace(request, variables=variables))
         await mask.refresh()
         # The mask passes over short values, which would hide too much of the output.
-        declared = {*options.secret_params, *dict(options.secret_files)}
+        declared = {*options.secret_params, *options.masked_variables, *dict(options.secret_files)}
         masked = {}
         for name, value in variables.items():
             is_secret = name in declared or is_secret_variable(name, value)

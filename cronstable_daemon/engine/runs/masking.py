@@ -134,6 +134,7 @@ class SecretReader:
         values += (str(each.get("value") or self._environ.get(str(each.get("fromEnvVar")), "")) for each in sources)
         if job is not None:
             values += _select_secrets(job.options.environment)
+            values += (value for name, value in job.options.environment if name in job.options.masked_variables)
         if job is not None and job.runner is not None:
             values += _select_secrets(find_runner_variables(job.options.raw.get(job.runner)))
         return values
