@@ -74,6 +74,30 @@ _JOB: Final = ConfigFragment(
     not_in_defaults=frozenset({"jobs[].name", "jobs[].command", "jobs[].schedule", "jobs[].params"}),
 )
 
+_WORKING_DAY: Final = {
+    "workingDay": define(
+        "integer",
+        "The calendar has this working day of each month: 1 is the first, and -1 the last.",
+        1,
+        minimum=-31,
+        maximum=31,
+    ),
+    "within": string("The days of the month among which `workingDay` counts.", "1..25"),
+    "weekdays": {
+        "type": ["array", "string"],
+        "description": "The weekdays that `workingDay` counts. Without this key, they are Monday to Friday.",
+        "items": {"type": "string"},
+        "examples": [["sun-thu"]],
+    },
+    "except": define(
+        "array",
+        "The calendars whose days `workingDay` does not count.",
+        ["bank"],
+        items={"type": "string"},
+        maxItems=100,
+    ),
+}
+
 _FILES: Final = ConfigFragment(
     id="https://cronstable.dev/schema/files",
     schemas={
@@ -98,8 +122,13 @@ _FILES: Final = ConfigFragment(
         },
         "calendars": {
             "type": "object",
-            "description": "Named sets of days and times, which a job leaves out with `except`.",
-            "additionalProperties": {"type": "object", "description": "One calendar.", "additionalProperties": False},
+            "description": "Named sets of days and times, for a job's `except` and `onlyOn`.",
+            "additionalProperties": {
+                "type": "object",
+                "description": "One calendar.",
+                "properties": _WORKING_DAY,
+                "additionalProperties": False,
+            },
             "examples": [{}],
         },
         "logging": {

@@ -1,12 +1,14 @@
-"""Loads the ``calendars`` sections of all files through the plugins' calendar sources."""
+"""Loads the ``calendars`` sections of all files through the plugins' calendar sources, and ``workingDay``."""
 
 import os.path
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from datetime import UTC, datetime
+from typing import Any, Final
 
 from msgspec import Struct, field
 
+from cronstable.config import working_days
 from cronstable.config.document import YamlDocument
 from cronstable.config.interpolate import resolve_path
 from cronstable.config.limits import MAX_EXCLUSIONS
@@ -15,7 +17,7 @@ from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.problems import classify, prefix_paths
 from cronstable.config.validation.messages import find_close_match, quote
 from cronstable.cron.clock_changes import find_reached_wall, to_instant
-from cronstable.cron.exclusions import UNREAD_HORIZON, NamedCalendar
+from cronstable.cron.exclusions import UNREAD_HORIZON, NamedCalendar, Outside, find_horizon, name_outside
 from cronstable.cron.expression import Schedule
 from cronstable.cron.lengths import DAY
 from cronstable.model.finding import KeyPath, Problem, ProblemKind, Severity
@@ -59,6 +61,8 @@ class Calendars(Struct):
     now: float
     usable: dict[str, NamedCalendar] = field(default_factory=dict)
     _places: dict[str, str] = field(default_factory=dict)
+    _working: dict[str, tuple[YamlDocument, Mapping[str, Any]]] = field(default_factory=dict)
+    _outsides: dict[tuple[str, ...], Outside] = field(default_factory=dict)
 
     def add_file(self, document: YamlDocument, section: Mapping[str, Json], invalid: Iterable[KeyPath]) -> None:
         """Load the calendars of a file. ``invalid`` locates the errors that were already reported."""
@@ -68,7 +72,7 @@ class Calendars(Struct):
             problem = self._check_name(name)
             self._places.setdefault(name, place)
             if problem is None and keys == {}:
-                hint = "add one of " + ", ".join(f"`{key}`" for key in self.plugins.calendar_sources)
+                hint = "add one of " + ", ".join(f"`{key}`" for key in (*self.plugins.calendar_sources, "workingDay"))
                 missing = (
                     None if self.plugins.calendar_sources else self.plugins.explain_missing(CALENDAR_SOURCE, "dates")
                 )
@@ -78,8 +82,50 @@ class Calendars(Struct):
             elif name not in broken and isinstance(keys, dict):
                 self._load(document, name, keys)
 
+    def add_working_days(self) -> None:
+        """Build the calendars with ``workingDay``. Call this after the last file, which may define their holidays."""
+        today = datetime.fromtimestamp(self.now, UTC).date()
+        for name, (document, keys) in self._working.items():
+            excepted = keys.get("except", ())
+            problems = [*self._check_excepted(excepted)]
+            try:
+                rule = working_days.read_working_day(keys)
+            except InvalidSettings as error:
+                problems += error.problems
+            else:
+                if not problems and all(each in self.usable for each in excepted):
+                    self.usable[name] = rule.make_calendar(name, [self.usable[each] for each in excepted])
+                    problems += working_days.check_months(self.usable[name], today)
+            self._report(document, (name,), problems, "cronstable")
+
+    def _check_excepted(self, names: Sequence[str]) -> Iterable[Problem]:
+        for i, name in enumerate(names):
+            if name in self._working:
+                message = f"the calendar {quote(name)} has `workingDay` itself"
+                yield Problem(("except", i), message, hint="name only calendars with holidays or other dates")
+            elif (problem := self.check_reference(name)) is not None:
+                yield replace(problem, path=("except", i))
+
+    def select(self, excepted: Sequence[str], only_on: tuple[str, ...]) -> list[NamedCalendar]:
+        """Return the calendars for a job's ``except`` and ``onlyOn``."""
+        found = [self.usable[name] for name in excepted if name in self.usable]
+        if not only_on:
+            return found
+        if only_on not in self._outsides:
+            # Without its calendar, the job must be due on no day, and not on each.
+            sources = [self.usable.get(name) or NamedCalendar(name, (), UNREAD_HORIZON) for name in only_on]
+            self._outsides[only_on] = Outside.of(sources)
+        return [*found, self._outsides[only_on]]
+
+    def check_only_on(self, names: Sequence[str]) -> Problem | None:
+        """Return a problem if a calendar has the name under which the dates of this ``onlyOn`` are stored."""
+        if (name := name_outside(names)) not in self._places:
+            return None
+        message = f"this `onlyOn` needs the name of the calendar {quote(name)} in {self._places[name]}"
+        return Problem((), message, hint="rename that calendar")
+
     def check_reference(self, name: str) -> Problem | None:
-        """Return the problem of an item of ``except``, or None if a file defines that calendar."""
+        """Return the problem of an item of ``except`` or ``onlyOn``, or None if a file defines that calendar."""
         if name in self._places:
             return None
         meant = find_close_match(name[:_MAX_NAME_LENGTH], list(self._places))
@@ -96,14 +142,18 @@ class Calendars(Struct):
         return None
 
     def _load(self, document: YamlDocument, name: str, keys: Mapping[str, Json]) -> None:
+        # The schema allows only the sources and the keys of a working day. A source may have the name of such a key.
+        if any(key not in self.plugins.calendar_sources for key in keys):
+            self._working[name] = document, keys
+            return
         context = _CalendarContext(name, self.now, os.path.dirname(document.file), self.watched)
         calendars = [self._ask_source(document, key, value, context) for key, value in keys.items()]
         found = [calendar for calendar in calendars if calendar is not None]
         if len(found) < len(calendars):
             return
         if len(found) > 1:
-            horizon = min((each.horizon for each in found if each.horizon is not None), default=None)
-            found = [NamedCalendar(name, tuple(entry for each in found for entry in each.exclusions), horizon)]
+            exclusions = tuple(entry for each in found for entry in each.exclusions)
+            found = [NamedCalendar(name, exclusions, find_horizon(found))]
         self.usable[name] = found[0]
 
     def _ask_source(

@@ -31,7 +31,7 @@ from cronstable.plugin.manager import Plugins
 from cronstable.system.text_files import read_leniently
 lazy from cronstable.config.validation.params import check_declarations, note_possible_secrets
 
-DROPPABLE_LISTS: Final = ("except", "tags")
+DROPPABLE_LISTS: Final = ("except", "onlyOn", "tags")
 """The job keys whose inherited list ``[]`` drops."""
 _FIELD_BY_KEY: Final = {name: key.field for name, key in JOB_KEYS.items() if key.field is not None}
 _THRESHOLDS: Final = ("maxTimeSinceSuccessSeconds", "lateAfterSeconds", "maxRuntimeSeconds", "minRuntimeSeconds")

@@ -23,7 +23,9 @@ from cronstable.config.validation.validate import Validation
 from cronstable.cron.exclusions import UNREAD_HORIZON
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule
+from cronstable.cron.lengths import DAY
 from cronstable.cron.lint import Remark
+from cronstable.cron.monthly import review_months
 from cronstable.model.finding import Finding, Problem, Severity
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.printable import is_printable
@@ -33,8 +35,12 @@ lazy from cronstable.config.validation.runners import parse_runner
 
 _MACHINE_KEYS: Final = (("user",), ("group",), ("env_file",))
 _IDENTITY: Final = frozenset({"name", "command", "schedule"})
+_CALENDAR_KEYS: Final = frozenset({"except", "onlyOn"})
 _NO_OWN_KEYS: Final = Layer(YamlDocument(""), ())
 """The first layer of a crontab's job."""
+
+type _CalendarNames = tuple[tuple[str, ...], tuple[str, ...]]
+"""The names in ``except``, and those in ``onlyOn``."""
 
 
 class _Action(Struct, frozen=True):
@@ -67,7 +73,7 @@ class JobCollector(Struct):
     _places: dict[str, tuple[str, int]] = field(default_factory=dict)
     _disabled: dict[str, Layer] = field(default_factory=dict)
     _pinned: list[tuple[JobOptions, tuple[Layer, ...], Problem]] = field(default_factory=list)
-    _calendar_uses: dict[tuple[str, ...], list[tuple[str, JobOptions, tuple[Layer, ...]]]] = field(default_factory=dict)
+    _calendar_uses: dict[_CalendarNames, list[tuple[str, JobOptions, tuple[Layer, ...]]]] = field(default_factory=dict)
 
     @property
     def jobs(self) -> Iterable[Job]:
@@ -89,16 +95,18 @@ class JobCollector(Struct):
         self._jobs[job.name] = job
 
     def supply_schedule(self, job: Job) -> None:
-        """Replace one of the ``unscheduled`` jobs. Its ``except`` is added to its schedule, which is then checked."""
+        """Replace one of the ``unscheduled`` jobs. Its schedule gets the job's own calendars, and is then checked."""
         schedule = job.schedule
-        usable = self.calendars.usable
         problems = []
-        calendars = [usable[name] for name in job.options.calendars if name in usable]
+        inherited = [each for each in schedule.calendars if each.only_on]
+        own = self.calendars.select(job.options.calendars, job.options.only_on)
+        calendars = [*own, *(each for each in inherited if each not in own)]
         if len(calendars) > len(schedule.calendars):
             schedule = schedule.with_calendars(calendars)
-            problems += _to_problems(schedule.review_calendars(self.now))
+            problems += self._review_calendars(schedule, may_never_fire=True)
+        problems += _check_sla(schedule, job.options)
         if "onFailure" in job.options.raw:
-            problems += check_retries(job.name, schedule.without_calendars, job.options)
+            problems += check_retries(job.name, schedule, job.options)
         del self.unscheduled[job.name]
         self.replace(replace(job, schedule=schedule))
         if job.options.enabled:
@@ -171,7 +179,7 @@ class JobCollector(Struct):
             prepared = self.options.prepare(own, defaults)
             complete = not invalid_keys or not prepared.options.enabled
             problems = [*prepared.problems, *self._add(document, i, usable, prepared, complete=complete)]
-            if not problems and "except" not in prepared.options.raw:
+            if not problems and _CALENDAR_KEYS.isdisjoint(prepared.options.raw):
                 continue
             layers = (Layer(document, ("jobs", i)), *defaults.layers)
             self.report_options(prepared.options, layers, problems)
@@ -195,8 +203,9 @@ class JobCollector(Struct):
                 self._report(layers, problem)
 
     def _note_calendars(self, name: str, options: JobOptions, layers: tuple[Layer, ...]) -> None:
-        if options.calendars:
-            self._calendar_uses.setdefault(options.calendars, []).append((name, options, layers))
+        names = options.calendars, options.only_on
+        if any(names):
+            self._calendar_uses.setdefault(names, []).append((name, options, layers))
 
     def keep_former_name(self, node: str, hostname: str) -> None:
         """Adapt the jobs to a renamed server that keeps its former name as ``node``."""
@@ -213,34 +222,47 @@ class JobCollector(Struct):
 
     def apply_calendars(self) -> None:
         """Give the jobs the calendars that they name. Call this last, because any file can define a calendar."""
-        calendars = self.calendars
+        self.calendars.add_working_days()
         for names, uses in self._calendar_uses.items():
-            usable = tuple(calendars.usable[name] for name in names if name in calendars.usable)
-            unknown = {}
-            for calendar in names:
-                if (problem := calendars.check_reference(calendar)) is not None:
-                    unknown[calendar] = problem
+            usable = tuple(self.calendars.select(*names))
+            mistakes = [*self._check_names(*names)]
             free_days = FreeDays(self.now)
-            are_read = all(each.horizon != UNREAD_HORIZON for each in usable)
             for name, options, layers in uses:
-                for missing, problem in unknown.items():
-                    self._report_item(layers, missing, problem if options.enabled else excuse_disabled(problem))
+                for key, item, problem in mistakes:
+                    self._report_item(layers, key, item, problem if options.enabled else excuse_disabled(problem))
                 if (job := self._jobs.get(name)) is None or job.options is not options:
                     continue
                 schedule = job.schedule.with_calendars(usable)
                 self._jobs[name] = Job(
                     name, job.command, schedule, options, job.source, job.runner, job.runner_settings
                 )
-                if options.enabled and are_read and not free_days.has_one(schedule):
-                    for problem in _to_problems(schedule.review_calendars(self.now)):
-                        self._report(layers, problem)
+                if options.enabled:
+                    problems = self._review_calendars(schedule, may_never_fire=not free_days.has_one(schedule))
+                    for problem in (*problems, *_check_sla(schedule, options)):
+                        self.report_at(name, problem, "cronstable")
 
-    def _report_item(self, layers: Sequence[Layer], name: str, problem: Problem) -> None:
-        """Report a problem at the item ``name`` of ``except``, in the layer that lists it."""
+    def _check_names(self, excepted: Sequence[str], only_on: Sequence[str]) -> Iterator[tuple[str, str, Problem]]:
+        """Yield each problem with its key and its item."""
+        for key, names in (("except", excepted), ("onlyOn", only_on)):
+            for name in names:
+                if (problem := self.calendars.check_reference(name)) is not None:
+                    yield key, name, problem
+        if only_on and (problem := self.calendars.check_only_on(only_on)) is not None:
+            yield "onlyOn", only_on[0], problem
+
+    def _review_calendars(self, schedule: Schedule, *, may_never_fire: bool) -> list[Problem]:
+        """Return the most serious advisory about the times that the calendars leave."""
+        if any(each.horizon == UNREAD_HORIZON for each in schedule.calendars):
+            return []
+        remarks = [*schedule.review_calendars(self.now)] if may_never_fire else []
+        return _to_problems(remarks or review_months(schedule, self.now))
+
+    def _report_item(self, layers: Sequence[Layer], key: str, name: str, problem: Problem) -> None:
+        """Report a problem at the item ``name`` of ``except`` or ``onlyOn``, in the layer that lists it."""
         for layer in layers:
-            names = layer.keys.get("except")
+            names = layer.keys.get(key)
             if isinstance(names, list) and name in names:
-                self._report([layer], replace(problem, path=("except", names.index(name))))
+                self._report([layer], replace(problem, path=(key, names.index(name))))
                 return
 
     def add_jobs(self, jobs: Iterable[Job]) -> None:
@@ -373,6 +395,19 @@ def _check_retries(name: str, schedule: Schedule, options: JobOptions) -> list[P
         return []
 
     return check_retries(name, schedule, options)
+
+
+def _check_sla(schedule: Schedule, options: JobOptions) -> list[Problem]:
+    """Warn of a limit that was probably meant for the whole time between two runs, as 32 days are for a month."""
+    limits = options.raw.get("sla")
+    if not isinstance(limits, dict) or not any(each.only_on for each in schedule.calendars):
+        return []
+    limit = limits.get("maxTimeSinceSuccessSeconds")
+    if not isinstance(limit, int | float) or limit < 7 * DAY:
+        return []
+    message = f"counts only the time in `onlyOn`, so it takes {limit // DAY:.0f} of the calendar's days to pass"
+    hint = "to hear of one day without a success, write `maxTimeSinceSuccessSeconds: 93600`"
+    return [Problem(("sla", "maxTimeSinceSuccessSeconds"), message, Severity.NOTE, hint=hint)]
 
 
 def _read_command(command: Json, options: JobOptions) -> tuple[_Action | None, list[Problem]]:

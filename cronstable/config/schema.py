@@ -115,8 +115,8 @@ def compose(plugins: Plugins) -> ComposedSchema:
         defaults_sections.append(SHARED_DEFAULTS)
     if "calendars" in properties:
         sources = {name: source.descriptor.schema for name, source in plugins.calendar_sources.items()}
-        calendar = {**properties["calendars"]["additionalProperties"], "properties": sources}
-        properties["calendars"]["additionalProperties"] = calendar
+        own = properties["calendars"]["additionalProperties"]
+        properties["calendars"]["additionalProperties"] = {**own, "properties": {**own["properties"], **sources}}
         owners |= {f"calendars.*.{name}": each.plugin.distribution for name, each in plugins.calendar_sources.items()}
     root: Schema = {
         "$schema": "https://json-schema.org/draft/2020-12/schema",

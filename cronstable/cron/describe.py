@@ -23,6 +23,9 @@ def describe(schedule: Schedule, *, once_per: Literal["start", "boot", "job set"
     if not parts and schedule.columns:
         parts.append(describe_columns(schedule.columns, schedule.day_match))
     words = "; and ".join(parts)
-    if names := [calendar.name for calendar in schedule.calendars]:
+    for calendar in schedule.calendars:
+        if calendar.only_on:
+            words += f", only in the calendar {' or '.join(calendar.only_on)}"
+    if names := [calendar.name for calendar in schedule.calendars if not calendar.only_on]:
         words += f", except in the calendar{'s' * (len(names) > 1)} {join_words(names)}"
     return "; and ".join(filter(None, (_REBOOT_WORDS[once_per] * schedule.reboot, words))) or "never"

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from cronstable.cron.clock_changes import EARLIEST, LATEST, find_change_at, find_next, find_previous, get_offset
 from cronstable.cron.compiled import NO_LINE, CompiledLine, DayMatch, compile_line
-from cronstable.cron.exclusions import Exclusion, NamedCalendar
+from cronstable.cron.exclusions import Exclusion, NamedCalendar, Outside
 from cronstable.cron.fields import COLUMNS, MAX_LENGTH, FieldError, resolve_hash, shorten
 from cronstable.cron.interval import Interval
 from cronstable.cron.lint import Remark, find_mistakes, format_line, lint_schedule
@@ -73,7 +73,7 @@ class Schedule:
     replaced. ``reboot``: the job runs when the daemon starts. A list can have times too, see ``timed``.
     ``calendar`` is the compiled form of a single cron line. ``fixed``: neither its minute nor its hour starts with
     ``*``, so a clock change neither drops nor repeats an occurrence.
-    ``terms`` supply the times of anything but a plain line. ``calendars`` are those of the job's ``except``.
+    ``terms`` supply the times of anything but a plain line. ``calendars`` are those of ``except`` and ``onlyOn``.
     """
 
     text: str
@@ -171,12 +171,24 @@ class Schedule:
 
     @property
     def without_calendars(self) -> Schedule:
-        """The schedule that the job would have without ``except``."""
+        """The schedule that the job would have without ``except`` and ``onlyOn``."""
         return self.with_calendars(())
+
+    @property
+    def named_calendars(self) -> tuple[NamedCalendar, ...]:
+        """The entries of the section ``calendars`` that ``except`` and ``onlyOn`` name."""
+        found: list[NamedCalendar] = []
+        for calendar in self.calendars:
+            found += calendar.sources if isinstance(calendar, Outside) else (calendar,)
+        return tuple(dict.fromkeys(found))
 
     def find_exclusions(self, t: int) -> tuple[tuple[str, Exclusion], ...]:
         """Return the calendar entries that exclude the time ``t``, each with the name of its calendar."""
-        return tuple((each.name, entry) for each in self.calendars for entry in each.find_exclusions(t, self.zone))
+        found: list[tuple[str, Exclusion]] = []
+        for calendar in self.calendars:
+            name = " or ".join(calendar.only_on) or calendar.name
+            found += ((name, entry) for entry in calendar.find_exclusions(t, self.zone))
+        return tuple(found)
 
     def is_written_like(self, other: Schedule) -> bool:
         """Return True if the schedules differ in nothing but the dates of their calendars."""
@@ -272,7 +284,8 @@ class Schedule:
         first = self._find_next(EARLIEST - 1 if now is None else now) if self.calendars else None
         if first is None or (at := self._skip_excluded(first, forward=True)) == first:
             return
-        hint = "change the schedule, the calendars or `except`"
+        key = "onlyOn" if any(each.only_on for each in self.calendars) else "except"
+        hint = f"change the schedule, the calendars or `{key}`"
         if at is None:
             never = "never fires" if now is None else "never fires again"
             yield Remark(f"{never}: every occurrence is excluded by a calendar", hint)

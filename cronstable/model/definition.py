@@ -10,11 +10,12 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields
+from datetime import date, datetime, timedelta
 from enum import Enum
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.cron.exclusions import NamedCalendar
+from cronstable.cron.exclusions import Exclusion, NamedCalendar
 from cronstable.model.fingerprint import REDACTED, REPORTER_DEFAULTS, drop_defaults, dump_canonical
 from cronstable.model.job import BOUND_KEY, SECRET_SOURCES, Job, JobOptions, Json
 from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS
@@ -63,7 +64,11 @@ def definitions(jobs: Iterable[Job]) -> Iterator[tuple[Job, Definition]]:
         if job.runner is not None:
             del own["command"]  # only a summary of the runner's section
         _, shared = entry
-        yield job, Definition({**own, **shared.keys}, shared.hidden)
+        keys = {**own, **shared.keys}
+        # A child can have the `onlyOn` of its parent, or that and its own. A time must then be in each of the lists.
+        if limits := [list[Json](each.only_on) for each in job.schedule.calendars if each.only_on]:
+            keys["onlyOn"] = limits[0] if len(limits) == 1 else [*limits]
+        yield job, Definition(keys, shared.hidden)
 
 
 def define_calendars(calendars: Iterable[NamedCalendar]) -> dict[str, Json]:
@@ -75,6 +80,19 @@ def define_calendars(calendars: Iterable[NamedCalendar]) -> dict[str, Json]:
         }
         for calendar in calendars
     }
+
+
+def read_calendar(name: str, dates: Iterable[str], horizon: str | None) -> NamedCalendar:
+    """Reverse ``define_calendars`` for one calendar, without the labels. Raise ``ValueError`` for other texts."""
+    return NamedCalendar(name, tuple(map(_read_exclusion, dates)), date.fromisoformat(horizon) if horizon else None)
+
+
+def _read_exclusion(text: str) -> Exclusion:
+    start, has_times, end = text.partition(" to ")
+    if has_times:
+        return Exclusion(datetime.fromisoformat(start), datetime.fromisoformat(end))
+    first, _, last = text.partition("..")
+    return Exclusion(date.fromisoformat(first), date.fromisoformat(last or first) + timedelta(1))
 
 
 def get_default(path: tuple[str, ...]) -> Json:

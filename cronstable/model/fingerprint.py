@@ -147,6 +147,8 @@ def _dump_options(options: JobOptions, env: list[str], rule_keys: Mapping[str, J
     document["environment"] = list(env)
     if calendars := options.calendars:
         document["except"] = list(calendars)
+    if only_on := options.only_on:
+        document["onlyOn"] = list(only_on)
     if rule_keys:
         document["rules"] = _redact_sources(dict(rule_keys))
     if params := options.params:

@@ -186,6 +186,11 @@ class JobOptions:
         return tuple(sorted(set(self._read("except") or ())))
 
     @property
+    def only_on(self) -> tuple[str, ...]:
+        """The names in ``onlyOn``, sorted and without repeats."""
+        return tuple(sorted(set(self._read("onlyOn") or ())))
+
+    @property
     def on_nodes(self) -> tuple[str, ...]:
         """The names and patterns of the nodes that run the job. Empty if it has no ``onNodes``."""
         return tuple(self._read("onNodes") or ())
@@ -306,6 +311,12 @@ class Job:
     source: str = ""
     runner: str | None = None
     runner_settings: object = field(default=None, compare=False, repr=False)
+
+    @property
+    def calendar_names(self) -> set[str]:
+        """The names in ``except`` and ``onlyOn``, also those that the job has from a parent."""
+        inherited = (each.name for each in self.schedule.named_calendars)
+        return {*self.options.calendars, *self.options.only_on, *inherited}
 
 
 def read_key(options: JobOptions, key: JobKey) -> Any:

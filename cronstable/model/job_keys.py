@@ -139,6 +139,17 @@ _IDENTITY: Final = (
         ),
     ),
     JobKey(
+        "onlyOn",
+        InId.SPECIAL,
+        _define(
+            "array",
+            "The job is due only in the days and times of one of these calendars. It replaces that of `defaults`.",
+            ["first"],
+            items={"type": "string"},
+            maxItems=MAX_ITEMS,
+        ),
+    ),
+    JobKey(
         "atEachStart",
         InId.NEVER,
         _flag("Run `@reboot` at each start of the daemon. With `state`, the default is once per boot."),

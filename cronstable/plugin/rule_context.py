@@ -41,7 +41,7 @@ class RuleContext(Protocol):
     def set_schedule(self, job: str, source: Schedule | Job) -> None:
         """Give a job that lacks a schedule the times of ``source``, with their zone and calendars.
 
-        The job's own ``except`` applies too. It does not take ``@reboot``.
+        The job's own ``except`` and ``onlyOn`` apply too. It does not take ``@reboot``.
         """
 
     def set_definition(self, job: str, keys: Mapping[str, Json]) -> None:

@@ -10,7 +10,7 @@ lazy from cronstable.config.model import Gap
 lazy from cronstable.model.finding import ProblemKind
 lazy from cronstable_daemon.cli.loading import load_once
 
-_TIME_KEYS: Final = frozenset({"schedule", "timezone", "utc", "except", "after"})
+_TIME_KEYS: Final = frozenset({"schedule", "timezone", "utc", "except", "onlyOn", "after"})
 
 
 def require_config(path: str, *, offline: bool = False) -> Config:
@@ -40,11 +40,15 @@ def list_time_gaps(config: Config, names: Iterable[str]) -> list[Gap]:
         queue += parents
         jobs |= parents
     selected = (job for job in config.jobs if job.name in jobs)
-    calendars = {("calendars", name) for job in selected for name in job.options.calendars}
+    calendars = {name for job in selected for name in job.calendar_names}
+    # A calendar with `workingDay` is also missing if a calendar in its `except` has a gap.
+    lacks_calendar = not calendars <= {each.name for each in config.calendars}
 
     def affects_times(gap: Gap) -> bool:
+        if gap.job is None and gap.path[:1] == ("calendars",):
+            return lacks_calendar or not calendars.isdisjoint(gap.path[1:2])
         if gap.job is None:
-            return gap.path[:1] == ("include",) or gap.path[:2] in calendars
+            return gap.path[:1] == ("include",)
         return gap.job in jobs and not _TIME_KEYS.isdisjoint(gap.path[:1])
 
     return [*filter(affects_times, config.gaps)]

@@ -1,4 +1,4 @@
-"""Finds the day, week or month to which a moved schedule gives a run too many or too few.
+"""Finds the day, week or month to which a moved schedule or new dates give a run too many or too few.
 
 ``cronstable diff`` applies this rule before an edit, and the daemon applies it afterwards. The texts have their times
 in UTC and in ISO 8601, so that each caller can show them in its own form.
@@ -8,6 +8,7 @@ import math
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, date, datetime, time, timedelta
+from itertools import islice
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -16,6 +17,8 @@ from msgspec.structs import replace
 from cronstable.cron.counting import count_occurrences
 from cronstable.cron.expression import Schedule
 from cronstable.cron.lengths import DAY
+from cronstable.cron.monthly import iter_days
+from cronstable.cron.working_days import iter_months
 from cronstable.model.account import DUE, NO_RECORD, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
@@ -32,6 +35,9 @@ MAX_PAST: Final = 100
 LONGEST_PAUSE: Final = 30 * DAY
 PAUSE_MARGIN: Final = 60
 """The pause lasts so many seconds beyond the time that it skips."""
+MAX_RARE_DAYS: Final = 8
+"""A job with more days within ``PAST_SECONDS`` is not checked for new dates. It is meant to lose each holiday."""
+_DAYS_AHEAD: Final = timedelta(366)
 _RESULTS: Final = frozenset({Outcome.SUCCESS, Outcome.FAILURE, Outcome.CANCELLED, INTERRUPTED, Reason.NOTHING_TO_DO})
 
 
@@ -102,6 +108,12 @@ class Move(Struct, frozen=True):
     inherits_repair: bool = False
 
     @property
+    def has_new_dates(self) -> bool:
+        """True if only the dates of the job's calendars change."""
+        new = self.job.schedule
+        return self.old.calendars != new.calendars and self.old.is_written_like(new)
+
+    @property
     def _repairs_paused(self) -> bool:
         return self.inherits_repair or self.job.options.repairs_paused
 
@@ -143,7 +155,9 @@ class Move(Struct, frozen=True):
         new_passed, coming = _count_around(new, first, end, self.now)
         is_once = max(old_passed + dropped, new_passed + coming) == 1
         is_day = (end - first).days == 1
-        if not is_once and not (is_day and self.needs_each):
+        # A job with `onlyOn: [first, payday]` has two runs a month, and either can move.
+        has_moved_date = self.has_new_dates and old_passed + dropped == new_passed + coming
+        if not (is_once or has_moved_date or (is_day and self.needs_each)):
             return None
         # With `onPaused: repair`, a paused time gets its run after the pause.
         old_stops, new_stops = ((), ()) if self._repairs_paused else (self.old_stops, self.new_stops)
@@ -210,6 +224,34 @@ class Move(Struct, frozen=True):
         change = f"from {before.day} ({before.zone}) to {after.day} ({after.zone})"
         return f"the new time zone changes the date of the next run {change}; past runs keep their dates"
 
+    def explain_new_months(self) -> str | None:
+        """Return a warning if new dates take the only day of a month of the next year away, or add a second one."""
+        old, new = self.old, self.job.schedule
+        if not self.has_new_dates:
+            return None
+        today = datetime.fromtimestamp(self.now, new.zone).date()
+        lost, doubled = [], []
+        for first in iter_months(today, today + _DAYS_AHEAD):
+            after = _find_midnight(new, first) - 1
+            until = _find_midnight(new, _find_next_month(first)) - 1
+            before = [*iter_days(old, after, until)]
+            if len(before) > 1:
+                return None  # The job is not monthly.
+            if not before:
+                continue
+            # A date that only moves within its month is a case for `find_uneven`.
+            days = [*iter_days(new, after, until)]
+            if not days and before[0] > self.now:
+                lost.append(f"{first:%Y-%m}")
+            elif len(days) > 1 and days[-1] > self.now:
+                doubled.append(f"{first:%Y-%m}")
+        effects = []
+        if lost:
+            effects.append(f"gets no run in {', '.join(lost)}")
+        if doubled:
+            effects.append(f"runs a second time in {', '.join(doubled)}")
+        return f"it {' and '.join(effects)}; check the dates of its calendars" if effects else None
+
     def _format_local(self, at: EpochSeconds) -> str:
         return datetime.fromtimestamp(at, self.job.schedule.zone).isoformat()
 
@@ -217,6 +259,12 @@ class Move(Struct, frozen=True):
         name = self.job.name
         words = [*options, "--", name] if name.startswith("-") else [name, *options]
         return shlex.join(["cronstable", action, *words])
+
+
+def is_rare(schedule: Schedule, now: EpochSeconds) -> bool:
+    """Return True if the schedule has so few days that new dates in its calendars need a check."""
+    days = islice(iter_days(schedule, now, now + PAST_SECONDS), MAX_RARE_DAYS + 1)
+    return len([*days]) <= MAX_RARE_DAYS
 
 
 def sort_checked(jobs: Iterable[Job], rules: JobRules) -> list[Job]:
@@ -247,8 +295,12 @@ def _list_periods(today: date) -> Iterator[tuple[str, date, date]]:
     """Yield the name of each period that has this date, its first date, and the first after it."""
     monday, first = today - timedelta(today.weekday()), today.replace(day=1)
     yield f"on {today}", today, today + timedelta(1)
-    yield f"in the month {first:%Y-%m}", first, (first + timedelta(31)).replace(day=1)
+    yield f"in the month {first:%Y-%m}", first, _find_next_month(first)
     yield f"in the week from {monday}", monday, monday + timedelta(7)
+
+
+def _find_next_month(first: date) -> date:
+    return (first + timedelta(31)).replace(day=1)
 
 
 def _count_around(schedule: Schedule, first: date, end: date, now: EpochSeconds) -> tuple[int, int]:

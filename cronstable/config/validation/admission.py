@@ -109,8 +109,9 @@ class _RuleContext:
         else:
             schedule, timezone, utc = source, getattr(source.zone, "key", None), source.zone is UTC
         changes: dict[str, object] = {"timezone": timezone, "utc": utc}
-        if schedule.calendars:
-            names = sorted({*target.options.calendars, *(calendar.name for calendar in schedule.calendars)})
+        # The source's `onlyOn` stays in the schedule. A longer list in the job's own key would add days.
+        if excepted := [calendar.name for calendar in schedule.calendars if not calendar.only_on]:
+            names = sorted({*target.options.calendars, *excepted})
             changes["raw"] = MappingProxyType({**target.options.raw, "except": names})
         options = self._builder.change_options(target, **changes)
         self._job_set.supply_schedule(replace(target, schedule=_detach(schedule), options=options))

@@ -58,6 +58,8 @@ _SYNONYMS: Final = {
     "until": "end ends endat enddate to till before notafter",
     "every": "interval period",
     "except": "exclude skip calendar calendars holidays",
+    "onlyOn": "only onlyin ondays",
+    "workingDay": "businessday workday bankday",
     "after": "dependson depends dependencies needs requires parent parents parentjob upstream",
     "tags": "tag label labels category",
     "user": "runas runasuser uid",

@@ -144,6 +144,7 @@ _CHECKS: Final = (
     ),
     _Check("sla.lateAfterSeconds", lambda job: not job.schedule.timed, *_NO_TIMES),
     _Check("except", lambda job: job.options.calendars and not job.schedule.timed, *_NO_TIMES),
+    _Check("onlyOn", lambda job: job.options.only_on and not job.schedule.timed, *_NO_TIMES),
     _Check("onMissed", lambda job: job.options.on_missed is not OnMissed.SKIP and not job.schedule.timed, *_NO_TIMES),
     _Check(
         "onPaused",

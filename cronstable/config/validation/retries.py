@@ -5,6 +5,7 @@ from typing import Final
 
 from cronstable.cron.compiled import CompiledLine
 from cronstable.cron.expression import Schedule
+from cronstable.cron.lengths import DAY
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import JobOptions
 from cronstable.model.policies import read_retry_policy
@@ -21,7 +22,8 @@ def check_retries(name: str, schedule: Schedule, options: JobOptions) -> list[Pr
     retry = read_retry_policy(options.raw)
     if not retry.allows(1) or not schedule.timed:
         return []
-    times = schedule if schedule.terms else schedule.calendar
+    is_limited = bool(options.only_on) or any(each.only_on for each in schedule.calendars)
+    times = schedule.without_calendars if schedule.terms else schedule.calendar
     count, policy = retry.maximum, (retry.initial, retry.multiplier, retry.longest)
     if count < 0:
         permanent = options.raw.get("onPermanentFailure")
@@ -33,6 +35,8 @@ def check_retries(name: str, schedule: Schedule, options: JobOptions) -> list[Pr
     total = _sum_delays(count, *policy)
     if total < _find_lower_bound(times) or (interval := _find_interval(times)) is None or total < interval:
         return []
+    if is_limited and interval >= DAY:
+        return []  # With `onlyOn`, a daily schedule says nothing about the next occurrence.
     message = (
         f"job `{name}`: the delays of the retries add up to {total:.10g} s, but the job is due every {interval} s, "
         "so the next occurrence cuts the retries short"

@@ -98,7 +98,7 @@ def _find_cause(problem: Problem, plugins: Plugins, composed: ComposedSchema) ->
 
 def _is_job_key_too_deep(path: KeyPath, plugins: Plugins) -> bool:
     match path:
-        case (_, _, "schedule", *_, "except" | "timezone"):
+        case (_, _, "schedule", *_, "except" | "onlyOn" | "timezone"):
             return True
         case ("jobs", _, str(runner), "environment" | "executionTimeout" | "params" | "schedule" | "timezone"):
             return runner in plugins.runners

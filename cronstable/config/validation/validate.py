@@ -54,7 +54,7 @@ class Validator:
         jobs = self.rule.props["jobs"].items
         assert jobs is not None
         self.job_rule = jobs
-        own = (key for key in ("schedule", "except") if composed.owners.get(f"jobs[].{key}") == "cronstable")
+        own = (key for key in ("schedule", "except", "onlyOn") if composed.owners.get(f"jobs[].{key}") == "cronstable")
         self._bounded_lists = [(key, MAX_ITEMS) for key in own]
         for key in composed.schedule_keys:
             if limit := self._job_schema["properties"].get(key, {}).get("maxItems"):

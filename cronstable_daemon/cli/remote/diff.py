@@ -19,7 +19,7 @@ from cronstable.model.policies import read_retry_policy
 from cronstable.model.printable import format_count
 from cronstable_daemon.builtin.web.limits.job_limit import JobLimit
 from cronstable_daemon.cli.remote.client import NodeClient, to_object, to_rows
-from cronstable_daemon.cli.remote.diff_moves import MAX_NAMES_ASKED, DiffWarning, list_moves
+from cronstable_daemon.cli.remote.diff_moves import MAX_NAMES_ASKED, DiffWarning, list_moves, list_redated
 from cronstable_daemon.cli.remote.diff_renames import (
     Successors,
     find_successors,
@@ -44,7 +44,9 @@ MAX_DATES_SHOWN: Final = 10
 LONG_DIFF: Final = 10
 """From so many jobs and warnings on, the output ends with their totals."""
 AUDITED_SECONDS: Final = 7 * DAY
-_DUE_KEYS: Final = frozenset({"schedule", "timezone", "utc", "except", "after", "onNodes", "clusterPolicy", "enabled"})
+_DUE_KEYS: Final = frozenset(
+    {"schedule", "timezone", "utc", "except", "onlyOn", "after", "onNodes", "clusterPolicy", "enabled"}
+)
 
 
 _Path = tuple[str, ...]
@@ -128,12 +130,14 @@ def diff_command(context: click.Context, path: str, node: NodeClient, as_json: b
     locator = KeyLocator(config.section_files)
     changes_job_set = bool(difference) and running.get("job_set_id") != configured
     at_boot = _list_reboot_jobs(config.jobs) if changes_job_set else []
-    entries = node.get_rows(JobJson, "/jobs") if difference.removed or difference.changed or at_boot else []
+    redated = list_redated(config.jobs, difference.calendars)
+    needs_entries = difference.removed or difference.changed or at_boot or redated
+    entries = node.get_rows(JobJson, "/jobs") if needs_entries else []
     losses = [*_list_losses(difference, entries), *_list_renamed_waits(difference.successors.renamed, entries)]
     losses += _list_repeated(at_boot, difference.successors.renamed, entries)
     losses += _list_left_behind(node, difference)
     losses += _list_unreported(difference.added, config.jobs)
-    new_names = {name: name for name in _list_moved(difference)} | difference.successors.renamed
+    new_names = {name: name for name in (*_list_moved(difference), *redated)} | difference.successors.renamed
     warnings = [*map(DiffWarning, losses), *list_moves(node, running, config, new_names, entries)]
     if as_json:
         ids = {"running": running.get("job_set_id"), "configured": configured}
@@ -165,7 +169,7 @@ def _compare_own(running: DefinitionsJson, config: Config, patterns: tuple[str, 
     """Compare only the jobs of a limited token, and their calendars. The job-set ID covers the others too."""
     limit = JobLimit(patterns)
     jobs = tuple(job for job in config.jobs if job.name in limit)
-    used = {name for job in jobs for name in job.options.calendars}
+    used = {name for job in jobs for name in job.calendar_names}
     calendars = [each for each in config.calendars if each.name in used]
     click.echo(f"cronstable: only the jobs of your token are compared: {sanitize(', '.join(patterns))}", err=True)
     return compare(running, jobs, running["job_set_id"], token, calendars, config.gaps)

@@ -1,20 +1,21 @@
 """Warns in ``diff`` of a moved schedule. The rule is in ``cronstable_daemon/model/schedule_moves.py``."""
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
 
+from cronstable.model.job import Job
 from cronstable.model.job_edits import list_counted, list_repairing
 from cronstable_daemon.cli.remote.client import NodeClient, build_job_path, to_object, to_rows
+from cronstable_daemon.cli.remote.diff_calendars import OldCalendars
 from cronstable_daemon.cli.remote.diff_renames import read_old_schedule, to_mapping
 from cronstable_daemon.cli.remote.history.period import Query, fetch_period
 from cronstable_daemon.cli.remote.start_options import read_node_time, read_time
 from cronstable_daemon.cli.terminal import convert_times
 from cronstable_daemon.http_api.audit import AuditJobJson, AuditJson
 from cronstable_daemon.http_api.jobs import DefinitionJson, DefinitionsJson, JobJson, PauseStateJson
-from cronstable_daemon.model.decoding import decode_as
 from cronstable_daemon.model.move_advice import Advice, MoveAdvisor
 from cronstable_daemon.model.schedule_moves import (
     MAX_PAST,
@@ -23,6 +24,7 @@ from cronstable_daemon.model.schedule_moves import (
     PastOccurrence,
     Stop,
     format_utc,
+    is_rare,
     sort_checked,
 )
 lazy from cronstable.config import Config
@@ -38,6 +40,11 @@ class DiffWarning(Struct, frozen=True):
 
     text: str
     command: str | None = None
+
+
+def list_redated(jobs: Iterable[Job], changed: Container[str]) -> list[str]:
+    """Return the names of the jobs that have one of the ``changed`` calendars."""
+    return [job.name for job in jobs if any(each.name in changed for each in job.schedule.named_calendars)]
 
 
 def list_moves(
@@ -64,14 +71,16 @@ def list_moves(
     counted = set(list_counted(jobs, config.rules))
     repairing = list_repairing(jobs, config.rules)
     entries = _fetch_pasts(node, [str(row.get("name")) for row in rows.values()])
+    calendars = OldCalendars(to_mapping(running.get("calendars")))
     moves = {}
     for job in sort_checked((jobs[name] for name in rows), config.rules):
         row = rows[job.name]
-        used = decode_as(list[str], to_mapping(row.get("keys")).get("except")) or ()
-        old = read_old_schedule(row).with_calendars([each for each in config.calendars if each.name in used])
+        old = read_old_schedule(row).with_calendars(calendars.select(to_mapping(row.get("keys"))))
         move = Move(
             job, old, now, needs_each=job.name in counted, known_after=now, inherits_repair=job.name in repairing
         )
+        if move.has_new_dates and not is_rare(old, now):
+            continue
         if (entry := entries.get(str(row.get("name")))) is not None:
             move = _add_past(move, entry)
         moves[job.name] = move
@@ -83,7 +92,7 @@ def list_moves(
     for name, move in moves.items():
         if (advice := advisor.advise(name)) is not None:
             yield _explain(advice)
-        if text := move.explain_new_date():
+        if text := move.explain_new_date() or move.explain_new_months():
             yield DiffWarning(f"{name}: if deployed now, {text}")
 
 

@@ -165,7 +165,7 @@ def _follow_work(
 def _describe_schedule(name: str, keys: Mapping[str, Json]) -> str:
     """Return a text that is equal for jobs with the same schedule, calendars and zone."""
     zone = get_zone_name(_read_schedule(name, keys))
-    return dump_canonical([keys.get("schedule"), keys.get("except"), zone])
+    return dump_canonical([keys.get("schedule"), keys.get("except"), keys.get("onlyOn"), zone])
 
 
 def _describe_work(keys: Mapping[str, Json], names: Iterable[str], folders: Sequence[str]) -> str:

@@ -51,6 +51,9 @@ def format_exclusion(job: str, excluded: ExcludedJson | None) -> Iterator[str]:
     if at is None or not isinstance(excluded, dict):
         return
     for row in to_rows(excluded.get("by"))[:MAX_ENTRIES]:
+        if row.get("only_on"):
+            yield f"{job} is not due at {format_rfc3339(at)}: `onlyOn` limits it to the calendar {row.get('calendar')}."
+            continue
         entry = f"{row['label']} ({row.get('span')})" if row.get("label") else row.get("span")
         yield f"{job} is not due at {format_rfc3339(at)}: the calendar {row.get('calendar')} excludes {entry}."
 

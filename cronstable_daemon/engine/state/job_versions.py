@@ -20,7 +20,7 @@ from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.line_records import LineRecords
-from cronstable_daemon.engine.state.rules.calendar_dates import PastCalendars, list_uses, record_dates
+from cronstable_daemon.engine.state.rules.calendar_dates import PastCalendars, ReplacedDates, list_uses, record_dates
 from cronstable_daemon.engine.state.rules.earlier_versions import add_earlier_versions
 from cronstable_daemon.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable_daemon.engine.state.rules.rollouts import Arrival, find_arrival, find_deadline, list_edited
@@ -67,6 +67,7 @@ class JobVersions:
         self._has_own_dates = False  # ``calendars`` ends with this node's dates, and not with the leader's
         self._leader_changed_at = 0.0
         self._watchers: list[Callable[[], None]] = []
+        self._date_watchers: list[Callable[[ReplacedDates], None]] = []
         self._jobs: Mapping[str, Job] = {}  # During a reload, they lag behind ``LoadedConfig.jobs``.
         self._has_jobs = anyio.Event()
         self._stored = StoredVersions([])
@@ -91,6 +92,10 @@ class JobVersions:
     def watch(self, *watchers: Callable[[], None]) -> None:
         """Have these functions called when a ``refresh`` changes the counted jobs or their former names."""
         self._watchers += watchers
+
+    def watch_dates(self, watcher: Callable[[ReplacedDates], None]) -> None:
+        """Have this function called when this node puts other coming dates of a calendar into force."""
+        self._date_watchers.append(watcher)
 
     def load(self) -> None:
         """Follow a new configuration."""
@@ -145,7 +150,7 @@ class JobVersions:
 
     def make_job(self, version: JobVersion) -> Job:
         """Return the job that a former version stands for."""
-        calendars = {each.name: each for each in self._loaded.config.calendars}
+        calendars = {each.name: each for each in (*self._loaded.config.calendars, *self.calendars.list_loaded())}
         for record in self.calendars.records:
             if record.zone == version.zone and (found := self.calendars.find(record.name, record.zone)):
                 calendars[record.name] = found
@@ -221,8 +226,12 @@ class JobVersions:
         uses = list_uses(job.schedule for job in self._jobs.values())
         is_stored = is_known
         if is_known and is_in_force:
+            replaced = ReplacedDates.find(self._stored.calendars, uses, since)
             records = record_dates(self._stored.calendars, uses, since)
             is_stored = self._write(replace(self._stored, calendars=records))
+            if is_stored and replaced.calendars:
+                for watcher in self._date_watchers:
+                    watcher(replaced)
         self.calendars = PastCalendars(self._stored.calendars, uses, loaded_at)
         self._has_own_dates = is_in_force
         self._dated_jobs = self._jobs if is_stored else None

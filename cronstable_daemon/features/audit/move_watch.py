@@ -2,13 +2,15 @@
 
 import logging
 import math
-from collections.abc import Iterable
+from collections.abc import Mapping
 from typing import Final
 
 import anyio.lowlevel
 from attrs import define
+from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
+from cronstable.cron.expression import Schedule
 from cronstable.model.account import JobHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.fingerprint import identify_schedule
@@ -17,10 +19,27 @@ from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.gate.pauses import PauseTracker
 from cronstable_daemon.engine.state.job_versions import JobVersions
+from cronstable_daemon.engine.state.rules.calendar_dates import ReplacedDates
 from cronstable_daemon.model.move_advice import Advice, MoveAdvisor
-from cronstable_daemon.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, Stop, sort_checked
+from cronstable_daemon.model.schedule_moves import (
+    MAX_PAST,
+    PAST_SECONDS,
+    Move,
+    PastOccurrence,
+    Stop,
+    is_rare,
+    sort_checked,
+)
 
 RETRY_DELAY: Final[Seconds] = 5.0
+
+
+class _Edit(Struct, frozen=True):
+    """An edited job. New dates begin no version, so for them ``old`` is the schedule that held until ``since``."""
+
+    job: Job
+    old: Schedule | None = None
+    since: EpochSeconds = 0
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -40,7 +59,13 @@ class MoveWatch:
     def __attrs_post_init__(self) -> None:
         self._loaded_at: EpochSeconds | None = None  # of the oldest load that has not been checked
         self._checked: dict[str, int] = {}  # by job: a hash of its schedule at the last check
+        self._replaced: ReplacedDates | None = None  # by the oldest edit of dates that has not been checked
         self._woken = EventWakeup()
+        self._versions.watch_dates(self._note_dates)
+
+    def _note_dates(self, replaced: ReplacedDates) -> None:
+        self._replaced = self._replaced or replaced
+        self._woken.set()
 
     def load(self) -> None:
         """Have the loaded jobs checked."""
@@ -58,13 +83,28 @@ class MoveWatch:
                 continue
             self._woken.clear()
             try:
-                await self._check(self._take_moved().values())
+                await self._check(self._take_redated() | self._take_moved())
             except Exception:  # noqa: BLE001 - a warning must not stop the daemon
                 self._log.exception("checking the new schedules failed")
 
-    def _take_moved(self) -> dict[str, Job]:
+    def _take_redated(self) -> dict[str, _Edit]:
+        """Return the rare jobs whose calendars have got other dates since the last call."""
+        replaced, self._replaced = self._replaced, None
+        if replaced is None:
+            return {}
+        edits = {}
+        for name, job in self._loaded.jobs.items():
+            # A job that has come with the same load never had the old dates. Its version begins just before them.
+            is_new = (self._versions.index.get_start(name) or 0) >= replaced.since - 2
+            old = None if is_new else replaced.restore(job.schedule)
+            if old is not None and is_rare(old, replaced.since):
+                edits[name] = _Edit(job, old, replaced.since)
+        return edits
+
+    def _take_moved(self) -> dict[str, _Edit]:
         """Return the jobs whose schedule or name has changed with the loads since the last call."""
-        loaded_at = self._loaded_at or 0
+        if (loaded_at := self._loaded_at) is None:
+            return {}
         self._loaded_at = None
         index = self._versions.index
         checked_before = self._checked
@@ -83,33 +123,41 @@ class MoveWatch:
             has_just_ended = last.until == index.get_start(name) and (last.until or 0) >= loaded_at - 1
             has_other_times = last.schedule != schedule or (last.former_name and job.schedule.is_hashed)
             if has_just_ended and has_other_times and not last.is_disabled:
-                moved[name] = job
+                moved[name] = _Edit(job)
         return moved
 
-    async def _check(self, moved: Iterable[Job]) -> None:
+    async def _check(self, edits: Mapping[str, _Edit]) -> None:
         jobs, rules = self._loaded.jobs, self._loaded.config.rules  # Another reload may come during the reads.
         moves = {}
-        for job in sort_checked(moved, rules):
-            if (move := await self._read_move(job)) is not None:
+        for job in sort_checked((each.job for each in edits.values()), rules):
+            if (move := await self._read_move(edits[job.name])) is not None:
                 moves[job.name] = move
         if not moves:
             return
         pauses = {name: Stop(int(each.since or 0), each.until) for name, each in self._pauses.in_force.items()}
         advisor = MoveAdvisor(jobs, rules, moves, pauses)
-        for name in moves:
+        for name, move in moves.items():
             if (advice := advisor.advise(name)) is not None:
                 self._warn(advice)
+            if text := move.explain_new_months():
+                self._log.warning("job %s: with its new dates, %s", name, text)
             await anyio.lowlevel.checkpoint()
 
-    async def _read_move(self, job: Job) -> Move | None:
+    async def _read_move(self, edit: _Edit) -> Move | None:
+        job = edit.job
         now = int(self._clock.now().wall)
         histories = await self._histories.read([job.name], now - PAST_SECONDS)
         own = next((each for each in histories if each.node in (None, self._loaded.node)), None)
-        if own is None or own.former is None:
+        if own is None:
             return None
-        edited_at = min(now, int(own.former.in_force_until) + 1)
+        if edit.old is not None:
+            old, edited_at = edit.old, min(now, edit.since)
+        elif own.former is not None:
+            old, edited_at = own.former.job.schedule, min(now, int(own.former.in_force_until) + 1)
+        else:
+            return None
         repairs = own.repairs_paused_after < math.inf
-        move = Move(job, own.former.job.schedule, edited_at, own.needs_each, edited_at, inherits_repair=repairs)
+        move = Move(job, old, edited_at, own.needs_each, edited_at, inherits_repair=repairs)
         judged = own.judge_each(now - PAST_SECONDS, edited_at, MAX_PAST)
         found = [PastOccurrence(each.first, each.standing, each.cause, each.may_have_run) for each in judged]
         return move.with_past(found, known_after=_find_lost_until(own))
@@ -118,7 +166,9 @@ class MoveWatch:
         text = advice.caution or "settle that by hand"
         if advice.remedy is not None:
             text = f"to {advice.remedy.purpose}: {advice.remedy.command}"
-        self._log.warning("job %s: with its new schedule, it %s; %s", advice.move.job.name, advice.period.effect, text)
+        move = advice.move
+        change = "dates" if move.has_new_dates else "schedule"
+        self._log.warning("job %s: with its new %s, it %s; %s", move.job.name, change, advice.period.effect, text)
 
 
 def _find_lost_until(history: JobHistory) -> EpochSeconds:

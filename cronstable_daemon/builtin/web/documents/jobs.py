@@ -207,6 +207,8 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> JobExtrasJson
         entry["onNodes"] = [*options.on_nodes]
     if options.calendars:
         entry["except"] = [*options.calendars]
+    if only_on := [name for each in schedule.calendars for name in each.only_on]:
+        entry["onlyOn"] = only_on
     if options.raw.get("concurrencyScope") == "cluster":
         entry["concurrencyScope"] = "cluster"
         entry["slot"] = _describe_slot(snapshot, job)

@@ -12,6 +12,7 @@ from cronstable.api import Exclusion, Job, Schedule, describe
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.http_api.runs import DecisionJson
 from cronstable_daemon.http_api.schedules import (
+    CalendarEntryJson,
     DuplicateGroupJson,
     DuplicatesJson,
     ExcludedJson,
@@ -120,10 +121,14 @@ def _describe_excluded(schedule: Schedule, t: int | None) -> ExcludedJson | None
     found = schedule.find_exclusions(t)[:MAX_EXCLUDED]
     if not found:
         return None
-    return {
-        "at": format_time(t),
-        "by": [{"calendar": name, "label": one.label, "span": str(one)} for name, one in found],
-    }
+    return {"at": format_time(t), "by": [_describe_entry(name, entry) for name, entry in found]}
+
+
+def _describe_entry(calendar: str, entry: Exclusion) -> CalendarEntryJson:
+    described: CalendarEntryJson = {"calendar": calendar, "label": entry.label, "span": str(entry)}
+    if entry.is_gap:
+        described["only_on"] = True
+    return described
 
 
 def _describe_occurrence(schedule: Schedule, t: int) -> OccurrenceJson:

@@ -37,7 +37,7 @@ class DefinitionEndpoints:
     @get("/jobs/{name}/definition", "Get the definition of a job, without secrets", DefinitionsJson, 404)
     async def _get_one(self, request: web.Request) -> web.Response:
         snapshot, job = self._context.find_job(request)
-        return await self._respond(request, snapshot, (job,), job.schedule.calendars, lane="web")
+        return await self._respond(request, snapshot, (job,), job.schedule.named_calendars, lane="web")
 
     async def _respond(
         self,

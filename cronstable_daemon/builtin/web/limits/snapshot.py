@@ -93,7 +93,7 @@ class SnapshotLimiter:
     def _limit_calendars(self, calendars: Sequence[NamedCalendar]) -> tuple[NamedCalendar, ...]:
         if not calendars:
             return ()
-        used = {name for job in self._jobs.values() for name in job.options.calendars}
+        used = {name for job in self._jobs.values() for name in job.calendar_names}
         return tuple(each for each in calendars if each.name in used)
 
     def _limit_fleet(self, fleet: FleetReport) -> FleetReport:

@@ -95,9 +95,10 @@ function describeLateness(job) {
   if (!job.sla || !job.enabled) return null;
   const { breaches, thresholds } = job.sla;
   const success = job.last_run?.outcome === "success" ? job.last_run : null;
+  const hasIdleTime = job.paused || job.except || job.onlyOn;
   const observed = {
     maxRuntime: job.running_on ? getElapsed(job) : (success?.duration ?? 0),
-    maxTimeSinceSuccess: success && !job.paused && !job.except ? (now() - Date.parse(success.finished_at)) / 1000 : 0,
+    maxTimeSinceSuccess: success && !hasIdleTime ? (now() - Date.parse(success.finished_at)) / 1000 : 0,
   };
   const getLimit = (check) => thresholds[`${check}Seconds`] ?? Infinity;
   const check = breaches[0]?.check ?? Object.keys(observed).find((name) => observed[name] > getLimit(name));

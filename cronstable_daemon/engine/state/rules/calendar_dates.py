@@ -6,7 +6,9 @@ from itertools import islice
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from cronstable.cron.clock_changes import LATEST
 from cronstable.cron.exclusions import UNREAD_HORIZON, Exclusion, NamedCalendar
 from cronstable.cron.expression import Schedule
 from cronstable.cron.lengths import DAY
@@ -52,6 +54,10 @@ class CalendarRecord(Struct, frozen=True, rename="camel"):
         """Return a calendar that excludes the recorded ranges."""
         times = ((datetime.fromtimestamp(start, UTC), datetime.fromtimestamp(end, UTC)) for start, end in self.ranges)
         return NamedCalendar(self.name, tuple(Exclusion(start, end) for start, end in times))
+
+    def make_closed_calendar(self) -> NamedCalendar:
+        """Return a calendar that also excludes all times outside the record."""
+        return replace(self, ranges=((0, self.start), *self.ranges, (self.end, LATEST))).make_calendar()
 
 
 class CalendarUse(Struct, frozen=True):
@@ -134,6 +140,41 @@ def _join(ranges: Iterable[_Range]) -> tuple[_Range, ...]:
     return tuple(joined)
 
 
+def _choose_dates(record: CalendarRecord, use: CalendarUse | None) -> NamedCalendar:
+    if use is None:
+        return record.make_calendar()
+    if use.agrees_with(record):
+        return use.calendar  # It also has the labels, and the times outside the record.
+    # Beyond the record, a job with `onlyOn` must not be due on each day.
+    return record.make_closed_calendar() if use.calendar.only_on else record.make_calendar()
+
+
+class ReplacedDates(Struct, frozen=True):
+    """The ``calendars`` as they were until an edit changed their coming dates, from ``since`` on."""
+
+    calendars: dict[_Key, NamedCalendar]
+    since: EpochSeconds
+
+    @classmethod
+    def find(cls, known: Iterable[CalendarRecord], uses: dict[_Key, CalendarUse], since: EpochSeconds) -> ReplacedDates:
+        """Compare the ``known`` records with the loaded calendars."""
+        calendars = {}
+        for record in known:
+            key = record.name, record.zone
+            if key not in uses or not record.start <= since < record.end:
+                continue
+            coming = tuple((max(start, since), end) for start, end in record.ranges if end > since)
+            if not uses[key].agrees_with(replace(record, start=since, ranges=coming)):
+                calendars[key] = record.make_closed_calendar()
+        return cls(calendars, since)
+
+    def restore(self, schedule: Schedule) -> Schedule | None:
+        """Return the schedule with the dates that it had, or None if the edit has not changed them."""
+        zone = get_zone_name(schedule)
+        calendars = tuple(self.calendars.get((each.name, zone), each) for each in schedule.calendars)
+        return None if calendars == schedule.calendars else schedule.with_calendars(calendars)
+
+
 class PastCalendars:
     """The calendars that judge the past. Without a record, a calendar's dates are known only from ``loaded_at`` on."""
 
@@ -152,11 +193,12 @@ class PastCalendars:
         if (record := self._by_key.get(key)) is None:
             return None
         if key not in self._found:
-            use = self._uses.get(key)
-            is_unchanged = use is not None and use.agrees_with(record)
-            # The loaded calendar also has the labels, and the times outside the record.
-            self._found[key] = use.calendar if use and is_unchanged else record.make_calendar()
+            self._found[key] = _choose_dates(record, self._uses.get(key))
         return self._found[key]
+
+    def list_loaded(self) -> list[NamedCalendar]:
+        """Return the calendars of the loaded jobs. Those that stand for an ``onlyOn`` are in no section."""
+        return [use.calendar for use in self._uses.values()]
 
     def apply(self, schedule: Schedule) -> Schedule:
         """Return the schedule with the dates that were in force at each time."""

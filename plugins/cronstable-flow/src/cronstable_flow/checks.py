@@ -59,8 +59,8 @@ def _check_state(context: RuleContext, jobs: list[Job], needs: Mapping[str, Need
 def _has_parents_times(job: Job, needs: Needs) -> bool:
     if needs.takes_times or not needs.parents:
         return True
-    own = identify_times(job.schedule)
-    return all(identify_times(parent.job.schedule, job.options.calendars) == own for parent in needs.parents)
+    own = identify_times(job.schedule, job.options)
+    return all(identify_times(parent.job.schedule, job.options) == own for parent in needs.parents)
 
 
 def _check_child(context: RuleContext, job: Job, needs: Needs) -> Iterator[Problem]:

@@ -1,11 +1,11 @@
 """Reads and checks the key ``after``, and gives each job without a schedule the times of its parents."""
 
-from collections.abc import Hashable, Iterable, Iterator, Mapping
+from collections.abc import Hashable, Iterator, Mapping
 from typing import Any, Final
 
 from msgspec import Struct
 
-from cronstable.api import Job, KeyPath, Problem, RuleContext, Schedule
+from cronstable.api import Job, JobOptions, KeyPath, Problem, RuleContext, Schedule
 from cronstable_flow.graph import sort_jobs
 from cronstable_flow.rule import When
 from cronstable_flow.wording import Speller, quote, shorten
@@ -116,14 +116,17 @@ def _check_timed(context: RuleContext, links: Links) -> Iterator[Problem]:
 
 def _check_agreement(context: RuleContext, job: Job, links: Links) -> Iterator[Problem]:
     first, *others = (context.jobs[parent] for parent in links)
-    wanted = identify_times(first.schedule, job.options.calendars)
+    wanted = identify_times(first.schedule, job.options)
     for other in others:
-        found = identify_times(other.schedule, job.options.calendars)
+        found = identify_times(other.schedule, job.options)
         if found != wanted:
             message = f"the parents' times differ: {_describe(first)}, but {_describe(other)}"
             hint = "give the parents one schedule, or give this job its own `schedule`"
-            if found[0] == wanted[0]:
-                hint = f"add `except: [{', '.join(sorted(found[1] ^ wanted[1]))}]` to this job, or its own `schedule`"
+            if (found.times, found.only_on) == (wanted.times, wanted.only_on):
+                names = ", ".join(sorted(found.excepted ^ wanted.excepted))
+                hint = f"add `except: [{names}]` to this job, or its own `schedule`"
+            elif found.times == wanted.times:
+                hint = "give the parents one `onlyOn`, or give this job its own `schedule`"
             yield Problem(links[other.name].path, message, hint=hint)
             return
 
@@ -132,8 +135,16 @@ def _describe(job: Job) -> str:
     return f"{quote(job.name)} is due at {quote(job.schedule.resolved)} in {job.schedule.zone}"
 
 
-def identify_times(schedule: Schedule, also_except: Iterable[str] = ()) -> tuple[Hashable, frozenset[str]]:
-    """Return the times and the names of the calendars. Different spellings of one cron line give the same value."""
+class Times(Struct, frozen=True):
+    """What decides when a job is due. ``only_on`` has the names of each ``onlyOn`` that applies."""
+
+    times: Hashable
+    excepted: frozenset[str]
+    only_on: frozenset[tuple[str, ...]]
+
+
+def identify_times(schedule: Schedule, child: JobOptions) -> Times:
+    """Identify a schedule with the calendars of a ``child``. Different spellings of one cron line are equal."""
     terms: list[tuple[Hashable, Hashable, Hashable]] = [(term.times, term.first, term.last) for term in schedule.terms]
     terms = terms or [(schedule, None, None)]
     times = frozenset(
@@ -141,4 +152,6 @@ def identify_times(schedule: Schedule, also_except: Iterable[str] = ()) -> tuple
         for each, first, last in terms
     )
     zone = str(schedule.zone).removeprefix("Etc/")
-    return (times, zone), frozenset({*(calendar.name for calendar in schedule.calendars), *also_except})
+    excepted = {*child.calendars, *(each.name for each in schedule.calendars if not each.only_on)}
+    only_on = {child.only_on, *(each.only_on for each in schedule.calendars)} - {()}
+    return Times((times, zone), frozenset(excepted), frozenset(only_on))
