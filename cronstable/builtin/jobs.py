@@ -68,6 +68,35 @@ _ON_NODES: Final[JsonSchema] = {
 }
 _KEYS: Final = JobOptions.build_schemas() | {"params": _PARAMS, "onNodes": _ON_NODES} | _MONITORING
 
+_WINDOW: Final = mapping(
+    "One window.",
+    {"name": "database", "schedule": "0 6 * * sun", "for": 7200, "jobs": ["*"]},
+    ("name", "schedule", "for"),
+    name=string("The window's name, which is unique among all files.", "database", minLength=1, maxLength=100),
+    schedule={
+        **_KEYS["schedule"],
+        "description": "When the window begins, in any form that a job's schedule has.",
+        "examples": ["0 6 * * sun", {"at": "2027-03-01T10:00"}],
+    },
+    timezone=string("The time zone of `schedule`. By default, that of the file's jobs.", "Europe/Berlin"),
+    **{"for": seconds("How long the window lasts, in elapsed time.", 7200, minimum=1, maximum=90 * 86400)},
+    jobs=define(
+        "array",
+        "The jobs that it covers: names, or patterns with * and ?. Without `jobs` and `tags`, the jobs of this file.",
+        ["*"],
+        items={"type": "string", "minLength": 1},
+        minItems=1,
+    ),
+    tags=define(
+        "array",
+        "It also covers the jobs with any of these tags.",
+        ["billing"],
+        items={"type": "string", "minLength": 1},
+        minItems=1,
+    ),
+    pause=flag("If false, the jobs run as usual, and are only muted.", True),
+)
+
 _JOB: Final = ConfigFragment(
     id=_ID,
     schemas={f"jobs[].{key}": schema for key, schema in _KEYS.items()},
@@ -130,6 +159,13 @@ _FILES: Final = ConfigFragment(
                 "additionalProperties": False,
             },
             "examples": [{}],
+        },
+        "maintenance": {
+            "type": "array",
+            "description": "Windows in which jobs are postponed and muted. Each file may have this section.",
+            "items": _WINDOW,
+            "maxItems": 100,
+            "examples": [_WINDOW["examples"]],
         },
         "logging": {
             "type": "object",

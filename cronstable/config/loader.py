@@ -4,6 +4,7 @@ import os.path
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import cached_property
 from typing import Final
 
 from msgspec import Struct, field, structs
@@ -21,6 +22,8 @@ from cronstable.config.job_options import FileDefaults, OptionsBuilder, digest
 from cronstable.config.jobs import JobCollector, MergedJobs
 from cronstable.config.leader_jobs import check_fixed_leader, list_account_files
 from cronstable.config.limits import MAX_DEFAULTS, MAX_INCLUDE_DEPTH, MAX_JOBS, TOO_MANY_JOBS
+from cronstable.config.maintenance import SECTION as MAINTENANCE
+from cronstable.config.maintenance import WindowCollector
 from cronstable.config.merge import Layer, deep_merge, list_environment
 from cronstable.config.model import Config, Findings, LoadAborted, LoadResult
 from cronstable.config.named_variables import pass_named_variables
@@ -41,6 +44,7 @@ from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import Job, Json
 from cronstable.model.job_rules import NO_RULES, JobRules
+from cronstable.model.maintenance import NO_WINDOWS, WindowSet
 from cronstable.plugin.descriptors import Section
 from cronstable.plugin.hints import SHARED_DEFAULTS
 from cronstable.plugin.manager import Plugins
@@ -48,6 +52,7 @@ from cronstable.system.node_files import locate_default_store
 lazy from cronstable.config.crontabs.jobs import CrontabJobs
 lazy from cronstable.config.validation.admission import RuleBuilder
 lazy from cronstable.config.validation.imported_jobs import check_imported_jobs
+lazy from cronstable.config.validation.maintenance import check_windows
 lazy from cronstable.config.validation.unknown_keys import add_plugin_hint, name_plugin_user
 
 _UNKNOWN_SCHEDULE: Final = "@daily"
@@ -121,7 +126,7 @@ class _CheckedFile(Struct, frozen=True):
     unset: list[Problem]
 
 
-class _Loader(Struct):
+class _Loader(Struct, dict=True):
     """The state of one call to ``load``. ``top`` loads the top-level sections.
 
     All files are checked before the first job is built, because any file can have ``sharedDefaults``.
@@ -149,6 +154,11 @@ class _Loader(Struct):
     _empty_files: set[str] = field(default_factory=set)
     _job_count: int = 0
 
+    @cached_property
+    def windows(self) -> WindowCollector:
+        """The ``maintenance`` sections."""
+        return WindowCollector(self.job_set, self.environ)
+
     def finish(self, path: str, own_host: str | None) -> LoadResult:
         """Run the checks that span all files and return the result."""
         self.job_set.apply_calendars()
@@ -161,6 +171,7 @@ class _Loader(Struct):
         check_host_zone(self.job_set, self._list_enabled_yaml_jobs(), self.environ)
         self.variables.check(self._list_enabled_yaml_jobs())
         rules = self._build_rules(path)
+        self._apply_windows(rules)
         if not self.findings.has_errors:
             self._check_effects()
             check_alerts(self.job_set, self.plugins)
@@ -203,10 +214,17 @@ class _Loader(Struct):
             faults=tuple(self.findings.faults),
             own_host=own_host,
             unrunnable_jobs=tuple(self.job_set.unrunnable),
+            windows=tuple(self.windows.usable),
+            site_windows=WindowSet(each for each in self.windows.usable if each.covers_all) or NO_WINDOWS,
         )
         uses = list_uses(config, self.job_set, self.top.documents, node, path)
         config = structs.replace(config, plugin_uses=uses)
         return LoadResult(config, findings, watched, stamps=self.reader.stamps, reporters=reporters)
+
+    def _apply_windows(self, rules: JobRules) -> None:
+        self.windows.apply(rules)
+        if self.windows.usable and not self.findings.has_errors:
+            check_windows(self.windows, self.top.cluster or self.top.unparsed_cluster, self.top.state)
 
     def _advise_of_unrunnable_jobs(self) -> None:
         for name in self.job_set.unrunnable[:1]:
@@ -271,7 +289,8 @@ class _Loader(Struct):
     def _watch_zones(self) -> None:
         """Watch the files of the jobs' time zones, so that new rules cause a reload."""
         jobs = self.job_set.jobs
-        for name in sorted({getattr(job.schedule.zone, "key", "") for job in jobs}):
+        schedules = [*(job.schedule for job in jobs), *(window.schedule for window in self.windows.usable)]
+        for name in sorted({getattr(schedule.zone, "key", "") for schedule in schedules}):
             self.reader.watched.update(dict.fromkeys(list_zone_files(name)))
         if any(job.options.timezone is None and not job.options.utc for job in jobs):
             self.reader.watched[LOCALTIME] = None
@@ -379,6 +398,9 @@ class _Loader(Struct):
         if isinstance(section := root.get(CALENDARS), dict):
             unusable = [*checked.invalid_paths, *(problem.path for problem in file.unset)]
             self.calendars.add_file(source.document, section, unusable)
+        if isinstance(windows := root.get(MAINTENANCE), list):
+            bad = [*checked.invalid_paths, *(problem.path for problem in (*file.invalid, *file.unset))]
+            self.windows.add_file(source, windows, defaults, bad)
         invalid = (_excuse_if_disabled(problem, root, defaults) for problem in file.invalid)
         if all(problem.severity is Severity.ADVISORY for problem in invalid):
             self._run_plugin_checks(source, root, defaults, checked)

@@ -16,6 +16,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.finding import Finding, KeyPath, Problem, ProblemKind, Severity
 from cronstable.model.job import SECRET_SOURCES, Job, Json
 from cronstable.model.job_rules import NO_RULES, JobRules
+from cronstable.model.maintenance import NO_WINDOWS, Window, WindowSet
 from cronstable.model.printable import format_count
 from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
@@ -133,6 +134,8 @@ class Config(Struct, frozen=True, dict=True):
     lacks_edits: bool = False
     own_host: str | None = None  # this machine's name in ``importedFrom``, which may be a former host name
     unrunnable_jobs: tuple[str, ...] = ()
+    windows: tuple[Window, ...] = ()  # those of all ``maintenance`` sections
+    site_windows: WindowSet = NO_WINDOWS  # those with ``jobs: ["*"]``
 
     def name_node(self, hostname: str) -> str:
         """Return the node's name. Outside a cluster, a renamed server keeps the one that its imported jobs have."""

@@ -29,7 +29,7 @@ from cronstable.plugin.hints import REQUIRED_PLUGINS
 from cronstable.plugin.manager import PluginInfo, Plugins
 lazy from cronstable.config.validation.required_plugins import check_required_plugins
 
-_NOT_SECTIONS: Final = frozenset({"jobs", "defaults", "include", CALENDARS})
+_NOT_SECTIONS: Final = frozenset({"jobs", "defaults", "include", "maintenance", CALENDARS})
 
 
 def report_in_file(

@@ -104,6 +104,8 @@ class Reason(StrEnum):
     RULE_ERROR = "rule-error", "an admission rule failed; see the log"
     DISMISSED = "dismissed", "an operator has dismissed it"
     NOTHING_TO_DO = "nothing-to-do", "it had nothing to do"
+    MAINTENANCE = "maintenance", "a maintenance window holds it back"
+    SUPERSEDED = "superseded", "a maintenance window postponed it, and a later time of the job takes its place"
 
 
 class ReasonKind(Enum):
@@ -123,11 +125,11 @@ class ReasonKind(Enum):
 
 _CODES: Final = {
     ReasonKind.STARTS: "no-election every-node leader owner available manual catch-up taken-over",
-    ReasonKind.WAITS: "queued waiting reboot-deferred",
+    ReasonKind.WAITS: "queued waiting reboot-deferred maintenance",
     ReasonKind.NOT_HERE: """not-leader not-owner no-quorum conflict converging deadline-passed stale-view
         due-before-term manager-absent gate-error fenced claim-taken started-unclaimed""",
     ReasonKind.ASKED_FOR: """concurrency-forbid queue-full slot-held paused disabled cancelled last-not-succeeded
-        not-admitted retry-settled reboot-already-ran dismissed nothing-to-do""",
+        not-admitted retry-settled reboot-already-ran dismissed nothing-to-do superseded""",
     ReasonKind.MISSED: """stopping late-resync downtime outside-window fate-unknown job-not-remembered catch-up-off
         coalesced starting-deadline log-full store-unavailable start-failed missed-by-rule wait-expired wait-abandoned
         too-many-waiting rule-error""",

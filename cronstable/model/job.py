@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from cronstable.cron.expression import Schedule
 from cronstable.model.job_keys import JOB_KEYS, JobKey
+from cronstable.model.maintenance import NO_WINDOWS, WindowSet
 from cronstable.model.policies import (
     AlertPolicy,
     ClusterPolicy,
@@ -302,6 +303,7 @@ class Job:
     ``source``: ``file:line`` of the definition, for messages.
     ``runner``: the key that the job has instead of a command, such as ``http``. ``command`` is then only a summary to
     display, and ``runner_settings`` is the parsed form of ``options.raw[runner]``.
+    ``windows``: the maintenance windows that cover it. They are no part of its definition.
     """
 
     name: str
@@ -311,6 +313,7 @@ class Job:
     source: str = ""
     runner: str | None = None
     runner_settings: object = field(default=None, compare=False, repr=False)
+    windows: WindowSet = field(default=NO_WINDOWS, compare=False, repr=False)
 
     @property
     def calendar_names(self) -> set[str]:

@@ -1,8 +1,10 @@
 """Warns when more jobs of one schedule would wait for pools and parents than the claim log holds."""
 
 import math
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import accumulate
 from typing import Final
 
 from cronstable.model.admission import GROUP_SHARE, WAIT_BYTES, WAIT_BYTES_IN_LARGE_LOG
@@ -14,6 +16,22 @@ from cronstable.plugin.descriptors import Capability
 
 _BYTES_BESIDE_NAME: Final = 31
 """The bytes that a wait with a deadline takes in the claim log, besides the job's name."""
+_BACKLOG_BYTES_BESIDE_NAME: Final = 29
+"""The same for a backlog of one time."""
+BACKLOG_BYTES: Final = 24 * 1024
+"""The bytes for the backlog in a claim log that must fit into a Kubernetes Lease."""
+BACKLOG_BYTES_IN_LARGE_LOG: Final = 1024 * 1024
+
+
+def get_backlog_bytes(election: Collection[Capability]) -> int:
+    """Return the bytes for the backlog in the claim log of a backend with these capabilities."""
+    return BACKLOG_BYTES_IN_LARGE_LOG if Capability.LARGE_CLAIM_LOG in election else BACKLOG_BYTES
+
+
+def count_fitting_backlogs(names: Sequence[str], election: Collection[Capability]) -> int:
+    """Return how many of these jobs can have one time in the backlog."""
+    sizes = accumulate(len(name) + _BACKLOG_BYTES_BESIDE_NAME for name in names)
+    return bisect_right(list(sizes), get_backlog_bytes(election))
 
 
 def get_wait_bytes(election: Collection[Capability]) -> int:
