@@ -134,6 +134,8 @@ lazy from cronstable.model.runs import RunRecord as RunRecord
 lazy from cronstable.model.runs import Trigger as Trigger
 lazy from cronstable.model.runs import merge_rows as merge_rows
 lazy from cronstable.model.secret_names import is_secret_variable as is_secret_variable
+lazy from cronstable.model.state_words import name_record as name_record
+lazy from cronstable.model.state_words import name_skip as name_skip
 lazy from cronstable.plugin.calendar_source import CalendarContext as CalendarContext
 lazy from cronstable.plugin.calendar_source import CalendarDates as CalendarDates
 lazy from cronstable.plugin.contract.cluster_runs import ClusterRuns as ClusterRuns

@@ -4,7 +4,7 @@ import re
 
 from jsonschema import Draft202012Validator, FormatChecker
 
-OPEN = ("Lease", "OpenApi", "Reason", "Start")
+OPEN = ("FleetNode", "Lease", "OpenApi", "Reason", "Start")
 """The objects that have other fields than those of their type."""
 FORMATS = FormatChecker(())
 

@@ -43,15 +43,13 @@ class State(StrEnum):
 _RANKS: Final[Mapping[str, int]] = {state: rank for rank, state in enumerate(State)}
 _JOB_STATES: Final = {"not done": State.TO_REPAIR, "unknown": State.INTERRUPTED}
 """The values of a job's ``state`` in JSON that are not shown as they are."""
-_ROW_STATES: Final = {
-    RowKind.SUCCESS: State.OK,
-    RowKind.CONFIRMATION: State.OK,
-    RowKind.FAILURE: State.FAILED,
-    RowKind.LOST: State.FAILED,
-    RowKind.INTERRUPTED: State.INTERRUPTED,
-    RowKind.UNKNOWN: State.INTERRUPTED,
-    RowKind.CANCELLED: State.CANCELLED,
-    RowKind.REPLACED: State.CANCELLED,
+_OUTCOME_STATES: Final[Mapping[str, State]] = {
+    Outcome.SUCCESS: State.OK,
+    Outcome.FAILURE: State.FAILED,
+    Outcome.UNKNOWN: State.INTERRUPTED,
+    Outcome.CANCELLED: State.CANCELLED,
+}
+_KIND_STATES: Final = {
     RowKind.MISSED: State.MISSED,
     RowKind.NOT_HERE: State.MAY_HAVE_RUN,  # on another node
     RowKind.DISMISSAL: State.DISMISSED,
@@ -77,21 +75,19 @@ def rank_state(word: str) -> float:
     return _RANKS.get(word, _RANKS[State.OK] - 0.5)
 
 
-def name_row(
-    outcome: str,
-    skip_reason: str | None = None,
-    fail_reason: str | None = None,
-    skip_detail: str | None = None,
-    skip_cause: str | None = None,
-) -> str:
-    """Return the word for a history row. Any other ``outcome``, such as ``running``, is returned as it is."""
-    try:
-        kind = classify_row(Outcome(outcome), fail_reason, skip_reason, skip_detail)
-    except ValueError:
-        return outcome
-    if skip_reason == Reason.NOT_ADMITTED and _is_blocked(skip_cause, skip_detail):
+def name_record(row: RunRecord) -> str:
+    """Return the word that people see for a history row."""
+    if row.outcome is Outcome.SKIPPED:
+        return name_skip(row.skip_reason, row.skip_detail, row.skip_cause)
+    return _OUTCOME_STATES[row.outcome]
+
+
+def name_skip(reason: str | None, detail: str | None = None, cause: str | None = None) -> str:
+    """Return the word that people see for a skip. ``detail`` and ``cause`` are those of an admission rule."""
+    if reason == Reason.NOT_ADMITTED and _is_blocked(cause, detail):
         return State.BLOCKED
-    return _SKIP_STATES.get(skip_reason) or _ROW_STATES.get(kind, State.SKIPPED)
+    kind = classify_row(Outcome.SKIPPED, fail_reason=None, skip_reason=reason)
+    return _SKIP_STATES.get(reason) or _KIND_STATES.get(kind, State.SKIPPED)
 
 
 def _is_blocked(cause: str | None, detail: str | None) -> bool:
@@ -100,12 +96,9 @@ def _is_blocked(cause: str | None, detail: str | None) -> bool:
     return cause == PARENT_NOT_OK
 
 
-def name_record(row: RunRecord) -> str:
-    """Return ``name_row`` of a record."""
-    return name_row(row.outcome, row.skip_reason, row.fail_reason, row.skip_detail, row.skip_cause)
-
-
 def name_json_row(row: Mapping[str, object]) -> str:
-    """Return ``name_row`` of a row in an answer of the HTTP API."""
-    texts = (row.get(key) for key in ("skip_reason", "fail_reason", "skip_detail", "skip_cause"))
-    return name_row(str(row.get("outcome")), *(text if isinstance(text, str) else None for text in texts))
+    """Return the node's word for a row of the HTTP API. A row without a word shows its outcome."""
+    if word := row.get("word"):
+        return str(word)
+    outcome = str(row.get("outcome"))
+    return State.MISSED if row.get("missed") else _OUTCOME_STATES.get(outcome, outcome)

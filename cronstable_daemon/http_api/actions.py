@@ -9,6 +9,7 @@ from cronstable_daemon.http_api.common import OnlyTrue, TaggedJson, Time, one_of
 from cronstable_daemon.http_api.jobs import JobsPauseJson, PauseStateJson
 from cronstable_daemon.http_api.refusal_codes import CodedJson
 from cronstable_daemon.http_api.requests import RerunStepJson
+from cronstable_daemon.http_api.strangers import Public
 
 
 class StartWarningJson(TypedDict, total=False):
@@ -140,11 +141,11 @@ class MutedJson(ChangeJson):
 
 
 class DrainedJson(TypedDict):
-    node: str
-    drained: bool
-    running: int
-    idle: bool
-    message: NotRequired[str]
+    node: Public[str]
+    drained: Public[bool]
+    running: Public[int]
+    idle: Public[bool]
+    message: NotRequired[Public[str]]
 
 
 class ShuttingDownJson(TypedDict):

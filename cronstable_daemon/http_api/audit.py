@@ -3,164 +3,167 @@
 from typing import Annotated, NotRequired, TypedDict
 
 from cronstable_daemon.http_api.common import LimitedJson, OnlyTrue, TaggedJson, Time, ZonedJson, one_of
-from cronstable_daemon.http_api.runs import MissedJson
+from cronstable_daemon.http_api.runs import MissedJson, WordJson
+from cronstable_daemon.http_api.strangers import IncidentText, Public, SeriesText
 
 StandingName = Annotated[str, one_of("done", "left_out", "open", "unknown", "not_done")]
-_Period = TypedDict("_Period", {"from": Time, "to": Time})
-_With = TypedDict("_With", {"with": str | None})
+_Period = TypedDict("_Period", {"from": Public[Time], "to": Public[Time]})
+_With = TypedDict("_With", {"with": Public[str | None]})
 
 
 class AuditCountsJson(TypedDict):
-    due: int
-    done: int
-    left_out: int
-    not_done: int
-    open: int
-    unknown: int
+    due: Public[int]
+    done: Public[int]
+    left_out: Public[int]
+    not_done: Public[int]
+    open: Public[int]
+    unknown: Public[int]
 
 
 class SpanJson(ZonedJson):
-    job: str
-    node: str | None
-    first: Time
-    last: Time
-    count: int
+    job: Public[str]
+    node: Public[str | None]
+    first: Public[Time]
+    last: Public[Time]
+    count: Public[int]
 
 
 class CauseJson(MissedJson):
-    cause: str
-    text: str
-    run_id: str | None
-    ran_on: str | None
+    cause: Public[str]
+    text: SeriesText
+    run_id: Public[str | None]
+    ran_on: Public[str | None]
 
 
 class BlockerJson(TypedDict):
-    job: str
-    scheduled_at: Time
+    job: Public[str]
+    scheduled_at: Public[Time]
 
 
 class CommandJson(TypedDict):
     """A command line, and the node that must get it."""
 
-    node: str | None
-    here: bool
-    address: str | None
-    command: str
-    note: str | None
+    node: Public[str | None]
+    here: Public[bool]
+    address: Public[str | None]
+    command: Public[str]
+    note: Public[str | None]
 
 
 class RepairJson(CommandJson, _Period):
-    action: Annotated[str, one_of("rerun", "backfill", "run", "dismiss")]
-    job: str
-    force: bool
-    confirm: NotRequired[str]
+    action: Public[Annotated[str, one_of("rerun", "backfill", "run", "dismiss")]]
+    job: Public[str]
+    force: Public[bool]
+    confirm: NotRequired[Public[str]]
 
 
 class AuditSeriesJson(SpanJson, CauseJson):
-    blocked_by: BlockerJson | None
-    repair: RepairJson
-    blocks: NotRequired[list[str]]
+    blocked_by: Public[BlockerJson | None]
+    repair: Public[RepairJson]
+    blocks: NotRequired[Public[list[str]]]
     error: NotRequired[str]
-    made_up: NotRequired[OnlyTrue]
+    made_up: NotRequired[Public[OnlyTrue]]
 
 
 class OmittedJson(SpanJson, _With):
-    cause: str
-    text: str
+    cause: Public[str]
+    text: SeriesText
 
 
 class BeginningJson(TypedDict):
-    begins: Time | None
-    reason: Annotated[str, one_of("trimmed", "new", "new-cluster", "restart", "disabled", "edited", "member-left")]
-    text: str
+    begins: Public[Time | None]
+    reason: Public[
+        Annotated[str, one_of("trimmed", "new", "new-cluster", "restart", "disabled", "edited", "member-left")]
+    ]
+    text: Public[str]
 
 
 class AuditCellJson(CauseJson):
     """The worst occurrence of a cell, and those of its counts that are not 0."""
 
-    index: int
-    standing: StandingName
-    scheduled_at: Time
-    due: NotRequired[int]
-    done: NotRequired[int]
-    left_out: NotRequired[int]
-    not_done: NotRequired[int]
-    open: NotRequired[int]
-    unknown: NotRequired[int]
-    repaired: NotRequired[int]
-    made_up: NotRequired[int]
+    index: Public[int]
+    standing: Public[StandingName]
+    scheduled_at: Public[Time]
+    due: NotRequired[Public[int]]
+    done: NotRequired[Public[int]]
+    left_out: NotRequired[Public[int]]
+    not_done: NotRequired[Public[int]]
+    open: NotRequired[Public[int]]
+    unknown: NotRequired[Public[int]]
+    repaired: NotRequired[Public[int]]
+    made_up: NotRequired[Public[int]]
 
 
 class ParentCheckJson(TypedDict):
     """Whether a parent's newest occurrence at the child's time has the result that the child waits for."""
 
-    job: str
-    when: Annotated[str, one_of("success", "failure")]
-    scheduled_at: Time | None
-    verdict: Annotated[str, one_of("met", "unmet", "needless", "hidden")]
+    job: Public[str]
+    when: Public[Annotated[str, one_of("success", "failure")]]
+    scheduled_at: Public[Time | None]
+    verdict: Public[Annotated[str, one_of("met", "unmet", "needless", "hidden")]]
 
 
 class AuditOccurrenceJson(TypedDict):
-    scheduled_at: Time
-    scheduled_date: NotRequired[str]
-    standing: StandingName | None
-    cause: str
-    text: str
-    may_have_run: bool
-    dismissed: bool
-    parents: NotRequired[list[ParentCheckJson]]
+    scheduled_at: Public[Time]
+    scheduled_date: NotRequired[Public[str]]
+    standing: Public[StandingName | None]
+    cause: Public[str]
+    text: SeriesText
+    may_have_run: Public[bool]
+    dismissed: Public[bool]
+    parents: NotRequired[Public[list[ParentCheckJson]]]
 
 
 class JobBeginningJson(ZonedJson):
-    name: str
-    node: str | None
-    history: BeginningJson | None
+    name: Public[str]
+    node: Public[str | None]
+    history: Public[BeginningJson | None]
 
 
 class AuditJobJson(AuditCountsJson, JobBeginningJson):
-    parents: list[str]
-    removed: NotRequired[OnlyTrue]
-    frequent: NotRequired[OnlyTrue]
-    made_up: NotRequired[int]
-    cells: NotRequired[list[AuditCellJson]]
-    revised_at: NotRequired[Time]
-    occurrences: NotRequired[list[AuditOccurrenceJson]]
-    added_at: NotRequired[Time | None]
-    joined_at: NotRequired[Time | None]
+    parents: Public[list[str]]
+    removed: NotRequired[Public[OnlyTrue]]
+    frequent: NotRequired[Public[OnlyTrue]]
+    made_up: NotRequired[Public[int]]
+    cells: NotRequired[Public[list[AuditCellJson]]]
+    revised_at: NotRequired[Public[Time]]
+    occurrences: NotRequired[Public[list[AuditOccurrenceJson]]]
+    added_at: NotRequired[Public[Time | None]]
+    joined_at: NotRequired[Public[Time | None]]
 
 
 class OlderJson(TypedDict):
-    count: int
-    first: Time
+    count: Public[int]
+    first: Public[Time]
 
 
 class UndoneWorkJson(LimitedJson):
-    undone: list[AuditSeriesJson]
-    owed: NotRequired[dict[str, int]]
-    muted: NotRequired[list[str]]
+    undone: Public[list[AuditSeriesJson]]
+    owed: NotRequired[Public[dict[str, int]]]
+    muted: NotRequired[Public[list[str]]]
 
 
 class UnmatchedJson(TaggedJson, total=False):
-    unmatched: list[str]
+    unmatched: Public[list[str]]
 
 
 class AccountJson(UndoneWorkJson, UnmatchedJson):
-    generated_at: Time
-    problems: list[str]
+    generated_at: Public[Time]
+    problems: Public[list[str]]
 
 
-class IncidentJson(ZonedJson):
-    job: str
-    node: str | None
-    at: Time
-    text: str
-    repair: CommandJson
+class IncidentJson(ZonedJson, WordJson):
+    job: Public[str]
+    node: Public[str | None]
+    at: Public[Time]
+    text: IncidentText
+    repair: Public[CommandJson]
 
 
 class ToRepairJson(AccountJson):
-    to_repair: int
-    incidents: list[IncidentJson]
-    jobs: list[JobBeginningJson]
+    to_repair: Public[int]
+    incidents: Public[list[IncidentJson]]
+    jobs: Public[list[JobBeginningJson]]
 
 
 class RerunKeyJson(TypedDict):
@@ -205,8 +208,8 @@ class RepairPlanJson(PlanJson):
 
 
 class AuditJson(AccountJson, AuditCountsJson, _Period):
-    jobs: list[AuditJobJson]
-    omitted: NotRequired[list[OmittedJson]]
-    older: NotRequired[OlderJson]
-    made_up: NotRequired[int]
-    on_repair_list: NotRequired[int]
+    jobs: Public[list[AuditJobJson]]
+    omitted: NotRequired[Public[list[OmittedJson]]]
+    older: NotRequired[Public[OlderJson]]
+    made_up: NotRequired[Public[int]]
+    on_repair_list: NotRequired[Public[int]]

@@ -5,9 +5,10 @@ from typing import TYPE_CHECKING, Annotated, Any, NotRequired, TypedDict
 from msgspec import Meta
 
 from cronstable_daemon.http_api.refusal_codes import CodedJson
+from cronstable_daemon.http_api.strangers import Public
 
 if TYPE_CHECKING:
-    from cronstable.api import Json
+    from cronstable.api import Json as Json
 else:
     Json = Any  # msgspec cannot describe a recursive alias.
 
@@ -32,36 +33,38 @@ class Answer(TypedDict):
 class LimitedJson(TypedDict):
     """``truncated`` says that a limit has left entries out."""
 
-    truncated: NotRequired[OnlyTrue]
+    truncated: NotRequired[Public[OnlyTrue]]
 
 
 class TaggedJson(TypedDict, total=False):
-    tags: Annotated[list[str], Meta(description="The values of `tag`.")]
+    tags: Public[Annotated[list[str], Meta(description="The values of `tag`.")]]
 
 
 class ZonedJson(TypedDict):
     """Names a job's time zone. None stands for the node's local time."""
 
-    timezone: str | None
+    timezone: Public[str | None]
 
 
 class FindingJson(TypedDict):
-    message: str
+    message: Public[str]
 
 
 class RefusalJson(CodedJson, total=False):
-    admission: Annotated[
-        str,
-        one_of("wait", "skip"),
-        Meta(description="A forced start would override this refusal. The cause of a wait may pass."),
+    admission: Public[
+        Annotated[
+            str,
+            one_of("wait", "skip"),
+            Meta(description="A forced start would override this refusal. The cause of a wait may pass."),
+        ]
     ]
-    overlaps: list[str]
-    repeats: Annotated[
-        OnlyTrue, Meta(description="`?onRepeat=refuse` has caused this refusal, or a rerun needs `force`.")
+    overlaps: Public[list[str]]
+    repeats: Public[
+        Annotated[OnlyTrue, Meta(description="`?onRepeat=refuse` has caused this refusal, or a rerun needs `force`.")]
     ]
 
 
 class ErrorJson(RefusalJson):
     """The body of every error response."""
 
-    error: str
+    error: Public[str]

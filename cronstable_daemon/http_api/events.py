@@ -6,6 +6,7 @@ from typing import NotRequired, TypedDict
 from cronstable_daemon.http_api.common import OnlyTrue, Time
 from cronstable_daemon.http_api.logs import LineTextJson
 from cronstable_daemon.http_api.runs import DecisionJson, RowKeyJson, RunKeyJson, RunResultJson
+from cronstable_daemon.http_api.strangers import Public, ReloadError
 
 _Lines = TypedDict("_Lines", {"from": int, "to": int})
 
@@ -36,57 +37,57 @@ class LogEndJson(HintJson, total=False):
 
 
 class HelloJson(TypedDict):
-    last: int
+    last: Public[int]
 
 
 class ResetJson(TypedDict):
-    reason: str
+    reason: Public[str]
 
 
 class StartedEventJson(RunKeyJson):
-    job: str
-    pid: int | None
-    started_at: Time
+    job: Public[str]
+    pid: Public[int | None]
+    started_at: Public[Time]
 
 
 class FinishedEventJson(RunResultJson, RowKeyJson):
-    job: str
+    job: Public[str]
 
 
 class DecidedEventJson(DecisionJson):
-    job: str
+    job: Public[str]
 
 
 class LeadershipEventJson(TypedDict):
-    node: str
-    is_leader: bool
-    leader: str | None
-    reason: str | None
-    at: Time
+    node: Public[str]
+    is_leader: Public[bool]
+    leader: Public[str | None]
+    reason: Public[str | None]
+    at: Public[Time]
 
 
 class QuorumEventJson(TypedDict):
-    node: str
-    quorate: bool
-    reason: str | None
-    at: Time
+    node: Public[str]
+    quorate: Public[bool]
+    reason: Public[str | None]
+    at: Public[Time]
 
 
 class ReloadedEventJson(TypedDict):
-    ok: bool
-    error: str | None
-    job_set_id: str | None
-    at: Time
+    ok: Public[bool]
+    error: ReloadError
+    job_set_id: Public[str | None]
+    at: Public[Time]
 
 
 class ClusterEventJson(TypedDict):
-    leader: str | None
-    is_leader: bool
-    quorate: bool
-    conflict: bool
-    agreed: int
+    leader: Public[str | None]
+    is_leader: Public[bool]
+    quorate: Public[bool]
+    conflict: Public[bool]
+    agreed: Public[int]
 
 
 class RemoteEventJson(TypedDict):
-    job: str
-    node: str
+    job: Public[str]
+    node: Public[str]

@@ -22,98 +22,109 @@ from cronstable_daemon.http_api.runs import (
     OutcomeName,
     RunJson,
 )
+from cronstable_daemon.http_api.strangers import FailReason, Hidden, Public
 
 HealthName = Literal["ok", "running", "retrying", "failing", "missed", "undone", "blocked", "stuck"]
 _State = Annotated[str, Meta(description="The word that `cronstable status` shows. A release may add words.")]
-_Except = TypedDict("_Except", {"except": list[str]}, total=False)
+_Except = TypedDict("_Except", {"except": Public[list[str]]}, total=False)
 
 
 class PauseStateJson(TypedDict):
-    since: Time | None
-    until: Time | None
-    note: str
-    by: str
-    caller: NotRequired[Annotated[str, Meta(description="The token's label, if `by` is a name that the caller chose.")]]
-    channel: str
+    since: Public[Time | None]
+    until: Public[Time | None]
+    note: Public[str]
+    by: Public[str]
+    caller: NotRequired[
+        Public[Annotated[str, Meta(description="The token's label, if `by` is a name that the caller chose.")]]
+    ]
+    channel: Public[str]
     protected_until: NotRequired[
-        Annotated[Time | None, Meta(description="Until then, a token with `jobs` cannot shorten or resume the pause.")]
+        Public[
+            Annotated[
+                Time | None, Meta(description="Until then, a token with `jobs` cannot shorten or resume the pause.")
+            ]
+        ]
     ]
 
 
 class JobsPauseJson(PauseStateJson):
     """A pause of some jobs. `text` names it for people."""
 
-    jobs: list[str]
-    text: str
+    jobs: Public[list[str]]
+    text: Public[str]
 
 
 class PastOutcomeJson(MissedJson, ConfirmedJson):
-    outcome: OutcomeName
-    duration: float | None
+    outcome: Public[OutcomeName]
+    duration: Public[float | None]
 
 
 class FailureStreakJson(FailTextJson):
-    count: int
-    since: Time | None
-    last_success: Time | None
-    run_id: str
-    node: str | None
-    fail_reason: str | None
+    count: Public[int]
+    since: Public[Time | None]
+    last_success: Public[Time | None]
+    run_id: Public[str]
+    node: Public[str | None]
+    fail_reason: FailReason
 
 
 class ProgressJson(TypedDict, total=False):
-    running_on: list[ActiveRunJson]
-    failure_streak: FailureStreakJson
+    running_on: Public[list[ActiveRunJson]]
+    failure_streak: Public[FailureStreakJson]
 
 
 class RecentRunsJson(ProgressJson):
-    last_run: RunJson | None
-    failing: bool
-    history: list[PastOutcomeJson]
+    last_run: Public[RunJson | None]
+    failing: Public[bool]
+    history: Public[list[PastOutcomeJson]]
 
 
 class SlotJson(TypedDict):
-    held: bool
-    holder: str | None
-    refs: int
+    held: Public[bool]
+    holder: Public[str | None]
+    refs: Public[int]
 
 
 class CurrentUseJson(TypedDict):
-    cpu_percent: float
-    cpu_seconds: float
-    rss_bytes: int
+    cpu_percent: Public[float]
+    cpu_seconds: Public[float]
+    rss_bytes: Public[int]
 
 
 class RunningUseJson(CurrentUseJson):
-    instances: int
+    instances: Public[int]
 
 
 class RetryJson(TypedDict):
-    attempt: int
-    maxAttempts: int | None
-    nextRetryAt: Time | None
-    delaySeconds: float | None
-    scheduledAt: NotRequired[Time | None]
-    node: NotRequired[str]
+    attempt: Public[int]
+    maxAttempts: Public[int | None]
+    nextRetryAt: Public[Time | None]
+    delaySeconds: Public[float | None]
+    scheduledAt: NotRequired[Public[Time | None]]
+    node: NotRequired[Public[str]]
 
 
 class NodeRunsJson(RecentRunsJson):
-    node: str
-    retry: NotRequired[RetryJson]
-    state: NotRequired[_State]
+    node: Public[str]
+    retry: NotRequired[Public[RetryJson]]
+    state: NotRequired[Public[_State]]
 
 
 class BreachJson(TypedDict):
-    check: str
-    since: Time | None
-    observed_seconds: float | None
-    threshold_seconds: float | None
+    check: Public[str]
+    since: Public[Time | None]
+    observed_seconds: Public[float | None]
+    threshold_seconds: Public[float | None]
 
 
 class SlaJson(TypedDict):
-    thresholds: JsonObject
-    state: Annotated[str, one_of("ok", "late")]
-    breaches: list[BreachJson]
+    thresholds: Public[JsonObject]
+    state: Public[Annotated[str, one_of("ok", "late")]]
+    breaches: Public[list[BreachJson]]
+    late_at: NotRequired[
+        Public[Annotated[Time, Meta(description="When the job becomes late if no run starts or ends, or has done so.")]]
+    ]
+    late_text: NotRequired[Public[Annotated[str, Meta(description="Names the limit of `late_at` for people.")]]]
 
 
 class ParamJson(TypedDict):
@@ -127,98 +138,102 @@ class ParamJson(TypedDict):
 class WaitingAttemptJson(TypedDict):
     """An attempt that an admission rule delays. It is missed at its deadline."""
 
-    node: str
-    scheduled_at: Time | None
-    attempt: int
-    since: Time | None
-    deadline: Time | None
-    pool: str | None
-    detail: str
+    node: Public[str]
+    scheduled_at: Public[Time | None]
+    attempt: Public[int]
+    since: Public[Time | None]
+    deadline: Public[Time | None]
+    pool: Public[str | None]
+    detail: Public[str]
 
 
 class NodeCountJson(TypedDict):
     """`node` is null unless each node runs the job for itself."""
 
-    node: str | None
-    count: int
+    node: Public[str | None]
+    count: Public[int]
 
 
 class UndoneJson(TypedDict):
     """What is not done, for a job with `onMissed: run-all` and its descendants. `series` has the oldest 10."""
 
-    count: int
-    series: list[AuditSeriesJson]
+    count: Public[int]
+    series: Public[list[AuditSeriesJson]]
 
 
 class JobExtrasJson(_Except, total=False):
     """The fields that a job has only where they apply."""
 
-    schedule_resolved: str
+    schedule_resolved: Public[str]
     description: str
-    tags: list[str]
+    tags: Public[list[str]]
     params: list[ParamJson]
-    runner: str
-    priority: str
-    onNodes: list[str]
-    clusterPolicy: Annotated[str, one_of("Leader", "PreferLeader", "EveryNode")]
-    clusterOwner: str | None
-    concurrencyScope: str
-    slot: SlotJson
-    running_resources: RunningUseJson
-    rebootPending: bool
-    queued: bool
-    sla: SlaJson
-    usual_duration: float
-    slow_after: float
-    removed: OnlyTrue
-    runs_source: RunsSource
-    runs_note: str
-    nodes: list[NodeRunsJson]
-    parents: list[str]
-    hidden_descendants: list[str]
-    paused_ancestors: list[JobsPauseJson]
-    next_after_pause: Annotated[int | None, Meta(description="The Unix time of the first run after the job's pause.")]
-    start_on: Annotated[list[str], Meta(description="The nodes that can start the job, if this one never leads.")]
-    muted: PauseStateJson
-    pools: list[str]
-    waiting: list[WaitingAttemptJson]
-    retry: RetryJson
-    health: Annotated[str, one_of(*get_args(HealthName))]
-    health_note: str
-    undone: UndoneJson
-    to_repair: int
-    may_have_run: list[NodeCountJson]
-    next_repair: AuditSeriesJson
-    incident: RunJson
-    state: _State
+    runner: Public[str]
+    priority: Public[str]
+    onNodes: Public[list[str]]
+    clusterPolicy: Public[Annotated[str, one_of("Leader", "PreferLeader", "EveryNode")]]
+    clusterOwner: Public[str | None]
+    concurrencyScope: Public[str]
+    slot: Public[SlotJson]
+    running_resources: Public[RunningUseJson]
+    rebootPending: Public[bool]
+    queued: Public[bool]
+    sla: Public[SlaJson]
+    usual_duration: Public[float]
+    slow_after: Public[float]
+    removed: Public[OnlyTrue]
+    runs_source: Public[RunsSource]
+    runs_note: Public[str]
+    nodes: Public[list[NodeRunsJson]]
+    parents: Public[list[str]]
+    hidden_descendants: Public[list[str]]
+    paused_ancestors: Public[list[JobsPauseJson]]
+    next_after_pause: Public[
+        Annotated[int | None, Meta(description="The Unix time of the first run after the job's pause.")]
+    ]
+    start_on: Public[
+        Annotated[list[str], Meta(description="The nodes that can start the job, if this one never leads.")]
+    ]
+    muted: Public[PauseStateJson]
+    pools: Public[list[str]]
+    waiting: Public[list[WaitingAttemptJson]]
+    retry: Public[RetryJson]
+    health: Public[Annotated[str, one_of(*get_args(HealthName))]]
+    health_note: Public[str]
+    undone: Public[UndoneJson]
+    to_repair: Public[int]
+    may_have_run: Public[list[NodeCountJson]]
+    next_repair: Public[AuditSeriesJson]
+    incident: Public[RunJson]
+    state: Public[_State]
 
 
 class JobHeadJson(ZonedJson):
     """A job's fields before its countdown."""
 
-    name: str
-    enabled: bool
-    schedule: str
-    command: str
-    captureStdout: bool
-    captureStderr: bool
-    utc: bool
-    running: bool
-    pids: list[int]
-    schedule_words: NotRequired[str]
+    name: Public[str]
+    enabled: Public[bool]
+    schedule: Public[str]
+    command: Hidden
+    captureStdout: Public[bool]
+    captureStderr: Public[bool]
+    utc: Public[bool]
+    running: Public[bool]
+    pids: Public[list[int]]
+    schedule_words: NotRequired[Public[str]]
 
 
 class CountdownJson(TypedDict):
-    scheduled_in: float | None
-    next_timestamp: NotRequired[int]
+    scheduled_in: Public[float | None]
+    next_timestamp: NotRequired[Public[int]]
 
 
 class JobTailJson(RecentRunsJson, JobExtrasJson):
     """A job's fields after its countdown."""
 
-    never_fires: bool
-    schedule_findings: list[FindingJson]
-    paused: PauseStateJson | None
+    never_fires: Public[bool]
+    schedule_findings: Public[list[FindingJson]]
+    paused: Public[PauseStateJson | None]
 
 
 class JobJson(JobHeadJson, CountdownJson, JobTailJson):
@@ -226,12 +241,12 @@ class JobJson(JobHeadJson, CountdownJson, JobTailJson):
 
 
 class JobStatusJson(TypedDict):
-    job: str
-    status: Annotated[str, one_of("running", "disabled", "scheduled", "waiting")]
-    pid: NotRequired[list[int]]
-    scheduled_in: NotRequired[float | str | None]
-    never_fires: NotRequired[bool]
-    detail: NotRequired[str]
+    job: Public[str]
+    status: Public[Annotated[str, one_of("running", "disabled", "scheduled", "waiting")]]
+    pid: NotRequired[Public[list[int]]]
+    scheduled_in: NotRequired[Public[float | str | None]]
+    never_fires: NotRequired[Public[bool]]
+    detail: NotRequired[Public[str]]
 
 
 JobsJson = NewType("JobsJson", list[JobJson])

@@ -5,6 +5,8 @@ from typing import Annotated, TypedDict
 
 from msgspec import Meta, Struct
 
+from cronstable_daemon.http_api.strangers import Public
+
 type Values = dict[str, str | int | list[str]]
 
 
@@ -55,8 +57,8 @@ class Code(StrEnum):
 
 
 class CodedJson(TypedDict, total=False):
-    code: Annotated[str, Meta(examples=[code.value for code in Code], description="Why it is refused.")]
-    values: Annotated[Values, Meta(description="The facts that belong to `code`.")]
+    code: Public[Annotated[str, Meta(examples=[code.value for code in Code], description="Why it is refused.")]]
+    values: Public[Annotated[Values, Meta(description="The facts that belong to `code`.")]]
 
 
 class Refusal(Struct, frozen=True):

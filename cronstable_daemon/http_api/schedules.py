@@ -6,78 +6,79 @@ from msgspec import Meta
 
 from cronstable_daemon.http_api.common import FindingJson, Time, one_of
 from cronstable_daemon.http_api.runs import DecisionJson
+from cronstable_daemon.http_api.strangers import Public
 
-_From = TypedDict("_From", {"from": Time})
+_From = TypedDict("_From", {"from": Public[Time]})
 
 
 class OccurrenceJson(TypedDict):
-    at: Time
-    local: Time
-    mark: Annotated[str, one_of("none", "moved", "first pass", "second pass")]
+    at: Public[Time]
+    local: Public[Time]
+    mark: Public[Annotated[str, one_of("none", "moved", "first pass", "second pass")]]
 
 
 class CalendarEntryJson(TypedDict):
-    calendar: str
-    label: str
-    span: str
+    calendar: Public[str]
+    label: Public[str]
+    span: Public[str]
 
 
 class ExcludedJson(TypedDict):
-    at: Time
-    by: list[CalendarEntryJson]
+    at: Public[Time]
+    by: Public[list[CalendarEntryJson]]
 
 
 class PreviewJson(TypedDict):
-    expression: str
-    resolved: str
-    timezone: str
-    dayMatch: Annotated[str, one_of("any", "all")]
-    words: str
-    findings: list[FindingJson]
-    never_fires: bool
-    uses_seconds: bool
-    next: list[OccurrenceJson]
-    excluded: NotRequired[list[ExcludedJson]]
+    expression: Public[str]
+    resolved: Public[str]
+    timezone: Public[str]
+    dayMatch: Public[Annotated[str, one_of("any", "all")]]
+    words: Public[str]
+    findings: Public[list[FindingJson]]
+    never_fires: Public[bool]
+    uses_seconds: Public[bool]
+    next: Public[list[OccurrenceJson]]
+    excluded: NotRequired[Public[list[ExcludedJson]]]
 
 
 class WhyJson(TypedDict):
-    job: str
-    schedule: str
-    words: str
-    timezone: str
-    at: Time
-    local: Time
-    fires: bool
-    mark: str
-    columns: dict[str, bool]
-    previous: OccurrenceJson | None
-    next: OccurrenceJson | None
-    excluded: ExcludedJson | None
-    previous_excluded: ExcludedJson | None
-    decision: DecisionJson | None
+    job: Public[str]
+    schedule: Public[str]
+    words: Public[str]
+    timezone: Public[str]
+    at: Public[Time]
+    local: Public[Time]
+    fires: Public[bool]
+    mark: Public[str]
+    columns: Public[dict[str, bool]]
+    previous: Public[OccurrenceJson | None]
+    next: Public[OccurrenceJson | None]
+    excluded: Public[ExcludedJson | None]
+    previous_excluded: Public[ExcludedJson | None]
+    decision: Public[DecisionJson | None]
 
 
 class BusyMinuteJson(TypedDict):
-    at: Time
-    count: int
-    jobs: list[str]
+    at: Public[Time]
+    count: Public[int]
+    jobs: Public[list[str]]
 
 
 class PressureJson(_From):
-    until: Time
-    whole: bool
-    minutes: Annotated[list[int], Meta(min_length=1440, max_length=1440)]
-    busiest: list[BusyMinuteJson]
+    until: Public[Time]
+    whole: Public[bool]
+    minutes: Public[Annotated[list[int], Meta(min_length=1440, max_length=1440)]]
+    busiest: Public[list[BusyMinuteJson]]
 
 
 class DueJobJson(TypedDict):
-    name: str
-    at: Time
+    name: Public[str]
+    at: Public[Time]
 
 
 class StartsJson(TypedDict):
-    total: int
-    jobs: list[DueJobJson]
+    total: Public[int]
+    jobs: Public[list[DueJobJson]]
 
 
 class DuplicateGroupJson(TypedDict):
@@ -91,12 +92,12 @@ class DuplicatesJson(TypedDict):
 
 
 class SuggestionJson(TypedDict):
-    schedule: str
-    load: int
+    schedule: Public[str]
+    load: Public[int]
 
 
 class SuggestionsJson(TypedDict):
-    every: Annotated[str, one_of("hour", "day")]
-    timezone: str
-    whole: bool
-    suggestions: list[SuggestionJson]
+    every: Public[Annotated[str, one_of("hour", "day")]]
+    timezone: Public[str]
+    whole: Public[bool]
+    suggestions: Public[list[SuggestionJson]]

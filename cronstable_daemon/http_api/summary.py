@@ -5,134 +5,143 @@ from typing import Annotated, NewType, NotRequired, TypedDict
 from msgspec import Meta
 
 from cronstable_daemon.http_api.common import OnlyTrue, RunsSource, Time, one_of
+from cronstable_daemon.http_api.strangers import ConditionMessage, Hidden, Public, ReloadError
 
 
 class UndeliveredReportJson(TypedDict):
-    job: str | None
-    event: str
-    reporter: str
-    error: str
-    retrying: bool
+    job: Public[str | None]
+    event: Public[str]
+    reporter: Public[str]
+    error: Hidden
+    retrying: Public[bool]
 
 
 class JobDifferenceJson(TypedDict):
-    node: str
-    only_here: list[str]
-    only_there: list[str]
-    different: list[str]
-    complete: bool
+    node: Public[str]
+    only_here: Public[list[str]]
+    only_there: Public[list[str]]
+    different: Public[list[str]]
+    complete: Public[bool]
 
 
 class ConditionDetailsJson(TypedDict, total=False):
-    cause: str
-    remedy: str
-    reports: list[UndeliveredReportJson]
-    nodes: list[JobDifferenceJson]
+    cause: Public[str]
+    remedy: Public[str]
+    reports: Public[list[UndeliveredReportJson]]
+    nodes: Public[list[JobDifferenceJson]]
 
 
 class ConditionJson(ConditionDetailsJson):
-    reason: str
-    message: str
+    reason: Public[str]
+    message: ConditionMessage
 
 
 class TroubleJson(TypedDict):
     """A line of `cronstable status`, and a banner of the dashboard. A `note` needs nobody."""
 
-    reason: str
-    severity: Annotated[str, one_of("error", "warning", "note")]
-    message: str
+    reason: Public[str]
+    severity: Public[Annotated[str, one_of("error", "warning", "note")]]
+    message: ConditionMessage
 
 
 ConditionsJson = NewType("ConditionsJson", list[ConditionJson])
-NextFireJson = TypedDict("NextFireJson", {"job": str, "in": float, "at": Time})
+NextFireJson = TypedDict("NextFireJson", {"job": Public[str], "in": Public[float], "at": Public[Time]})
 
 
 class WithConditionsJson(TypedDict, total=False):
-    conditions: list[ConditionJson]
+    conditions: Public[list[ConditionJson]]
 
 
 class RunningCountsJson(TypedDict):
-    running: int
-    active_runs: NotRequired[int]
+    running: Public[int]
+    active_runs: NotRequired[Public[int]]
 
 
 class JobCountsJson(RunningCountsJson):
-    total: int
-    enabled: int
-    disabled: int
-    paused: int
-    failing: int
-    never_fires: int
-    interrupted: NotRequired[int]
-    waiting: NotRequired[int]
+    total: Public[int]
+    enabled: Public[int]
+    disabled: Public[int]
+    paused: Public[int]
+    failing: Public[int]
+    never_fires: Public[int]
+    interrupted: NotRequired[Public[int]]
+    waiting: NotRequired[Public[int]]
 
 
 class RunCountsJson(RunningCountsJson):
-    source: RunsSource
-    note: str | None
+    source: Public[RunsSource]
+    note: Public[str | None]
 
 
 class ReloadJson(TypedDict):
     """The result of the last check of the configuration files."""
 
-    ok: bool
-    at: Time | None
-    last_success: Time | None
-    error: str | None
-    faults: NotRequired[Annotated[str, Meta(description="The errors in the files, if the node uses the rest of them.")]]
+    ok: Public[bool]
+    at: Public[Time | None]
+    last_success: Public[Time | None]
+    error: ReloadError
+    faults: NotRequired[
+        Annotated[Hidden, Meta(description="The errors in the files, if the node uses the rest of them.")]
+    ]
 
 
 class ClusterSummaryJson(TypedDict):
-    enabled: bool
-    distribution: NotRequired[str]
-    elect_leader: NotRequired[bool]
-    quorate: NotRequired[bool]
-    is_leader: NotRequired[bool]
-    leader: NotRequired[str | None]
-    never_leads: NotRequired[Annotated[OnlyTrue, Meta(description="This node has `cluster.neverLead`.")]]
-    has_prefer_leader_jobs: NotRequired[Annotated[OnlyTrue, Meta(description="Only sent while there is no quorum.")]]
+    enabled: Public[bool]
+    distribution: NotRequired[Public[str]]
+    elect_leader: NotRequired[Public[bool]]
+    quorate: NotRequired[Public[bool]]
+    is_leader: NotRequired[Public[bool]]
+    leader: NotRequired[Public[str | None]]
+    never_leads: NotRequired[Public[Annotated[OnlyTrue, Meta(description="This node has `cluster.neverLead`.")]]]
+    has_prefer_leader_jobs: NotRequired[
+        Public[Annotated[OnlyTrue, Meta(description="Only sent while there is no quorum.")]]
+    ]
 
 
 class PoolUseJson(TypedDict):
     """The use of a pool as one node counts it. The node is null for an idle pool."""
 
-    name: str
-    node: str | None
-    limit: int | None
-    active: list[str]
-    waiting: int
+    name: Public[str]
+    node: Public[str | None]
+    limit: Public[int | None]
+    active: Public[list[str]]
+    waiting: Public[int]
 
 
 class SilentNodeJson(TypedDict):
-    node: str
-    since: Time | None
+    node: Public[str]
+    since: Public[Time | None]
 
 
 class NodeCountsJson(TypedDict):
-    up: int
-    total: int
-    silent: list[SilentNodeJson]
-    drained: list[str]
-    unknown: NotRequired[Annotated[list[str], Meta(description="The nodes of which this node can have no news.")]]
-    never_leading: NotRequired[list[str]]
+    up: Public[int]
+    total: Public[int]
+    silent: Public[list[SilentNodeJson]]
+    drained: Public[list[str]]
+    unknown: NotRequired[
+        Public[Annotated[list[str], Meta(description="The nodes of which this node can have no news.")]]
+    ]
+    never_leading: NotRequired[Public[list[str]]]
 
 
 class SummaryExtrasJson(TypedDict, total=False):
-    runs: RunCountsJson
-    health: Annotated[dict[str, int], Meta(description="The number of jobs by their `health`.")]
-    to_repair: int
-    may_have_run: dict[str, int]
-    nodes: NodeCountsJson
-    pools: list[PoolUseJson]
-    troubles: list[TroubleJson]
-    default_store: Annotated[str, Meta(description="The directory of the state store, if the files have no `state`.")]
+    runs: Public[RunCountsJson]
+    health: Public[Annotated[dict[str, int], Meta(description="The number of jobs by their `health`.")]]
+    to_repair: Public[int]
+    may_have_run: Public[dict[str, int]]
+    nodes: Public[NodeCountsJson]
+    pools: Public[list[PoolUseJson]]
+    troubles: Public[list[TroubleJson]]
+    default_store: Public[
+        Annotated[str, Meta(description="The directory of the state store, if the files have no `state`.")]
+    ]
 
 
 class SummaryJson(WithConditionsJson, SummaryExtrasJson):
-    version: str
-    node_name: str
-    generated_at: Time
-    jobs: JobCountsJson
-    next_fire: NextFireJson | None
-    reload: ReloadJson
-    cluster: ClusterSummaryJson
+    version: Public[str]
+    node_name: Public[str]
+    generated_at: Public[Time]
+    jobs: Public[JobCountsJson]
+    next_fire: Public[NextFireJson | None]
+    reload: Public[ReloadJson]
+    cluster: Public[ClusterSummaryJson]

@@ -7,9 +7,17 @@ from msgspec import Meta
 from cronstable_daemon.http_api.common import LimitedJson, Time, one_of
 from cronstable_daemon.http_api.jobs import CurrentUseJson
 from cronstable_daemon.http_api.runs import OutcomeName, RunJson, StatsJson
+from cronstable_daemon.http_api.strangers import Public
 
 WindowsJson = TypedDict(
-    "WindowsJson", {"1h": StatsJson, "24h": StatsJson, "7d": StatsJson, "30d": StatsJson, "all": StatsJson}
+    "WindowsJson",
+    {
+        "1h": Public[StatsJson],
+        "24h": Public[StatsJson],
+        "7d": Public[StatsJson],
+        "30d": Public[StatsJson],
+        "all": Public[StatsJson],
+    },
 )
 _QUARTERS = Meta(
     max_length=96,
@@ -19,40 +27,42 @@ _QUARTERS = Meta(
 
 
 class TrendsJson(LimitedJson):
-    name: str
-    source: Annotated[str, one_of("durable", "memory")]
-    generated_at: Time
-    windows: WindowsJson
-    since: NotRequired[Annotated[Time | None, Meta(description="The end of the oldest row.")]]
-    partial: NotRequired[Annotated[list[str], Meta(description="The windows that begin before the oldest row.")]]
+    name: Public[str]
+    source: Public[Annotated[str, one_of("durable", "memory")]]
+    generated_at: Public[Time]
+    windows: Public[WindowsJson]
+    since: NotRequired[Public[Annotated[Time | None, Meta(description="The end of the oldest row.")]]]
+    partial: NotRequired[
+        Public[Annotated[list[str], Meta(description="The windows that begin before the oldest row.")]]
+    ]
 
 
 class LiveUseJson(TypedDict):
-    started_at: Time | None
-    pid: int
-    current: CurrentUseJson
-    series: list[list[float]]
+    started_at: Public[Time | None]
+    pid: Public[int]
+    current: Public[CurrentUseJson]
+    series: Public[list[list[float]]]
 
 
 class ResourcesJson(LimitedJson):
-    name: str
-    monitored: bool
-    interval: float | None
-    live: list[LiveUseJson]
-    runs: list[RunJson]
+    name: Public[str]
+    monitored: Public[bool]
+    interval: Public[float | None]
+    live: Public[list[LiveUseJson]]
+    runs: Public[list[RunJson]]
 
 
 class ActivityRunJson(TypedDict):
-    started_at: Time | None
-    finished_at: Time | None
-    outcome: OutcomeName
+    started_at: Public[Time | None]
+    finished_at: Public[Time | None]
+    outcome: Public[OutcomeName]
 
 
 class ActivityDayJson(TypedDict):
-    since: Annotated[Time, Meta(description="The time from which the counts are complete.")]
-    quarters: Annotated[list[Annotated[list[int], Meta(min_length=6, max_length=6)]], _QUARTERS]
+    since: Public[Annotated[Time, Meta(description="The time from which the counts are complete.")]]
+    quarters: Public[Annotated[list[Annotated[list[int], Meta(min_length=6, max_length=6)]], _QUARTERS]]
 
 
 class ActivityJson(LimitedJson):
-    jobs: dict[str, list[ActivityRunJson]]
-    days: dict[str, ActivityDayJson]
+    jobs: Public[dict[str, list[ActivityRunJson]]]
+    days: Public[dict[str, ActivityDayJson]]

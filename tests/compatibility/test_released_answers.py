@@ -13,7 +13,7 @@ from tests.compatibility.answers import play
 from tests.compatibility.replay import list_releases
 from tests.conftest import LAST_RELEASE
 
-ADDED = ()
+ADDED = ("word", "explanation", "short_explanation", "late_at", "late_text")
 """The fields that were added since the last release."""
 CHANGED = {}
 """The present value of each field that has changed on purpose since the last release."""

@@ -1,7 +1,7 @@
 """Puts the ends of runs, waiting attempts, retries, pools and the skips of admission rules into words."""
 
 import signal
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NotRequired
 
 from cronstable.model.decision import Reason, because
@@ -45,11 +45,15 @@ def explain_skip(reason: str | None, detail: Json) -> str:
     return explain_reason(reason, detail) + ("" if is_terminal() else f" ({reason})")
 
 
+def _get_explanation(run: Mapping[str, object]) -> str:
+    """Return the node's words for a run's end. A row without a word has only ``fail_text``."""
+    return str(run.get("explanation" if "word" in run else "fail_text") or "")
+
+
 def explain_end(run: AnyRun) -> str:
     """Return why a run failed. The kernel ends a process that exhausts the memory with SIGKILL."""
-    cause = EndCause.parse(run.get("fail_reason"))
-    text = cause.explain()
-    if cause.signal != signal.SIGKILL:
+    text = _get_explanation(run)
+    if EndCause.parse(run.get("fail_reason")).signal != signal.SIGKILL:
         return text
     peak = to_object(run.get("resources")).get("max_rss_bytes")
     text += ", perhaps out of memory"
@@ -94,12 +98,11 @@ def _explain_skipping_run(run: AnyRun | ActiveRunJson) -> str:
 
 def format_result(run: RunRowJson | ActiveRunJson) -> str:
     """Return a run's state, followed by its duration and the cause of its failure if it has them."""
-    cause = EndCause.parse(run.get("fail_reason"))
     state = name_json_row(run)
     text = state
     if duration := format_duration(run.get("duration")):
         text += f" in {duration}"
-    if words := _drop_state(cause.explain(), state):
+    if words := _drop_state(_get_explanation(run), state):
         text += f": {words}"
     elif run.get("skip_reason") == Reason.NOTHING_TO_DO:
         text += f": {_explain_skipping_run(run)}"

@@ -7,7 +7,6 @@ from datetime import UTC, tzinfo
 import click
 
 from cronstable.model.decision import Reason
-from cronstable.model.state_words import name_row
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, to_object
 from cronstable_daemon.cli.remote.date_check import explain_other_date
 from cronstable_daemon.cli.remote.error_hints import fetch_suggestion
@@ -38,7 +37,7 @@ from cronstable_daemon.cli.remote.why_text import (
     format_repair,
     judge_found,
 )
-from cronstable_daemon.cli.remote.why_verdict import Verdict
+from cronstable_daemon.cli.remote.why_verdict import Verdict, name_decision
 from cronstable_daemon.cli.schedule_tools import read_clock
 from cronstable_daemon.cli.terminal import convert_times, sanitize, show_json
 from cronstable_daemon.http_api.schedules import WhyJson
@@ -124,7 +123,7 @@ def _format_not_due(facts: JobFacts, found: FoundRecords, moment: TimeArgument, 
     asked = moment.text if in_gap or moment.day else facts.format_time(moment.get_first_second(facts.now, zone))
     yield from format_not_due(facts.job, asked, schedule, in_gap=in_gap, is_day=bool(moment.day))
     for gap in found.matches:
-        state = name_row("skipped", gap["reason"])
+        state = name_decision(gap)
         yield f"  around that time: {state}: {explain_skip(gap['reason'], get_explanation(gap))}"
 
 

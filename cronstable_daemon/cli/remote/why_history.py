@@ -6,17 +6,18 @@ from typing import Final, NotRequired
 
 from cronstable.model.decision import SILENT_SKIPS, Reason, is_missed
 from cronstable.model.job import Json
+from cronstable.model.state_words import name_json_row
 from cronstable_daemon.cli.remote.waiting import HistoryRow
 from cronstable_daemon.cli.terminal import parse_time
 from cronstable_daemon.http_api.common import JsonObject
 from cronstable_daemon.http_api.jobs import WaitingAttemptJson
-from cronstable_daemon.http_api.runs import DecisionJson, MissedJson
+from cronstable_daemon.http_api.runs import DecisionJson, MissedJson, WordJson
 
 HISTORY: Final = "history"
 """The ``source`` of a decision that was made from a history row."""
 
 
-class DerivedDecision(MissedJson):
+class DerivedDecision(MissedJson, WordJson):
     """A decision that the command has made from a row of the history, or from an attempt that is ``waiting``."""
 
     node: str | None
@@ -187,6 +188,7 @@ def _to_decision(row: HistoryRow, verdict: str, at: str | None) -> DerivedDecisi
         "verdict": verdict,
         "reason": reason,
         **missed,
+        "word": name_json_row(row),
         "evidence": evidence,
         "run_id": row["run_id"],
         "provisional": False,

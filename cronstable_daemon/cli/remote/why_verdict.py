@@ -9,7 +9,7 @@ from cronstable.model.job import Json
 from cronstable.model.state_words import State, name_json_row, rank_state
 from cronstable_daemon.cli.remote.waiting import HistoryRow
 from cronstable_daemon.cli.remote.why_history import AnyDecision
-from cronstable_daemon.cli.remote.why_records import get_evidence, get_explanation, require_time, select_runs
+from cronstable_daemon.cli.remote.why_records import get_explanation, require_time, select_runs
 
 
 class Verdict(Struct, frozen=True):
@@ -133,10 +133,4 @@ def name_decision(decision: AnyDecision) -> str:
         return State.NOT_KNOWN_HERE
     if decision["verdict"] == "defer":
         return State.WAITING
-    evidence = get_evidence(decision)
-    row = {
-        "skip_reason": decision["reason"],
-        "skip_detail": evidence.get("detail"),
-        "skip_cause": evidence.get("cause"),
-    }
-    return name_json_row({"outcome": "skipped", **row})
+    return name_json_row({"outcome": "skipped", **decision})

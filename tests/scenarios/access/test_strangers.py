@@ -1,89 +1,113 @@
-"""Walks /openapi.json from another machine, on nodes without a token. No answer has a command or output.
+"""A caller from another machine, on nodes without a token, gets the state and no command or output."""
 
-All that a stranger must not see has a mark. A local caller must see it, or the walk proves nothing.
-"""
+import json
+from pathlib import Path
+from typing import NotRequired, TypedDict
 
 import anyio
 import pytest
 
-from cronstable.api import StartRefused, StartRun
-from cronstable_daemon.builtin.web.limits.details import HIDDEN, hide_details
-from cronstable_daemon.builtin.web.server.route_rights import STATE_AS_IS, STATE_WITH_DETAILS
+from cronstable.api import Outcome, RunKey, RunRecord
+from cronstable.testing.clock import run_virtual
+from cronstable_daemon.builtin.web.documents.runs import describe_run
+from cronstable_daemon.builtin.web.limits.details import has_details, hide_details
+from cronstable_daemon.builtin.web.server.route_rights import STATE_PATHS
+from cronstable_daemon.http_api.cluster import ClusterJson
+from cronstable_daemon.http_api.jobs import JobJson, StatusJson
+from cronstable_daemon.http_api.runs import DecisionJson, RunJson
+from cronstable_daemon.http_api.strangers import HIDDEN, Public
+from cronstable_daemon.http_api.summary import ConditionJson
+from cronstable_daemon.http_api.trends import ActivityJson
 from tests.daemons import virtual
-from tests.scenarios.access.sites import SITES, StoreSite, job
+from tests.scenarios.access.sites import SITES, StoreSite
+from tests.scenarios.access.stranger_story import JOBS, MARK, STRANGER, play, script
 
-MARK = "zebra"
-STRANGER = "192.0.2.7"
-KEYS = {"command": "run zebra", "description": "zebra", "params": {"DAY": {"default": "zebra"}}}
-JOBS = [
-    job("failed", onMissed="run-all", failsWhen={"outputContains": ["zebra"]}, **KEYS),
-    job("unstarted", **KEYS),
-    job("owing", onMissed="run-all", **KEYS),
-    job("params", **KEYS),  # The name of a field that is removed.
-]
-STATE = STATE_AS_IS | STATE_WITH_DETAILS | {"/whoami", "/healthz", "/readyz"}
-QUERIES = "fleet=true&at=2027-01-15T08:00:00Z&from=2027-01-15T07:00:00Z&each=5"
-
-
-def script(process):
-    if process.job in ("unstarted", "owing"):
-        raise StartRefused("/opt/zebra: No such file or directory")
-    process.lasts = 1 if process.job == "failed" else 10_000
-    process.exit_code = 3
-    process.stderr = b"error: zebra\n"
-
-
-def list_urls(path):
-    if path in ("/schedule/why", "/schedule/preview"):
-        return [f"{path}?job=failed&{QUERIES}"]
-    if "{name}" in path:
-        return [f"{path.replace('{name}', each['name'])}?{QUERIES}" for each in JOBS]
-    return [path, f"{path}?{QUERIES}"]
+RELEASED = Path(__file__).parents[2] / "compatibility" / "release_3_0" / "strangers.json"
+ADDED = {"word", "explanation", "explanation (hidden)", "short_explanation", "late_at", "late_text"}
+"""The fields and the metrics that strangers get on purpose, and did not get from 3.0."""
+MONITORED = {
+    "/cluster": """enabled backend node_name job_set_id cluster_size quorum elect_leader distribution conflict
+        conflict_names size_conflict conflicting_sizes policy_conflict conflicting_policies candidates_truncated quorate
+        leader is_leader peers lease""",
+    "/cluster peers": "host status node_name job_set_id last_seen last_error mismatch_streak",
+    "/cluster lease": "identity holder fence expiry",
+    "/fleet": "enabled nodes",
+    "/fleet nodes": "node_name jobs node_stats",
+    "/fleet nodes jobs JOB": "running enabled scheduled_in last",
+    "/job-set-id": "job_set_id",
+    "/jobs": "name clusterPolicy",
+    "/metrics as text": "cronstable_cluster_quorate cronstable_cluster_is_leader cronstable_cluster_size",
+    "/node resources": "cpu_percent memory_percent",
+}
+"""What the probes of a cluster read without a token."""
 
 
-@pytest.mark.parametrize("kind", SITES)
-@virtual
-async def test_another_machine_reads_the_state_and_nothing_else(kind):
-    async with SITES[kind](*JOBS, tokens={}).running() as site:
-        site.script = script
-        nodes = (await site.start_all())[:2]
-        events = [await site.ask(nodes[0], None, "/events", wait=1, peer=peer) for peer in ("::1", STRANGER)]
-        await site.wait_until(5)
-        await nodes[1].do(StartRun("params", params=(("DAY", "zebra-2"),)))
-        for node in nodes:
-            await node.reload(*JOBS, job("invalid", "zebra"))
-        await anyio.sleep(20)
-        assert [MARK in each.text for each in events] == [True, False]
-        assert [each.text.count("event: finished") for each in events] == [3, 3]
-        for each in events:
-            each.close()
-        paths = (await site.ask(nodes[0], None, "/openapi.json", peer=STRANGER)).json["paths"]
-        assert paths.keys() >= STATE
-        starts = len(site.starts)
-        for node in nodes:
-            marked = await walk(site, node, {path: paths[path] for path in paths if path != "/events"})
-            assert marked >= {"/jobs", "/jobs/{name}", "/jobs/{name}/runs", "/runs", "/audit", "/audit/to-repair"}
-            assert "/summary" in marked
-            local, remote = [(await site.ask(node, None, "/jobs", peer=peer)).json for peer in ("::1", STRANGER)]
-            assert [each["state"] for each in remote] == [each["state"] for each in local]
-        assert len(site.starts) == starts
+@pytest.fixture(scope="module")
+def walks():
+    return [run_virtual(lambda kind=kind: play(kind)) for kind in SITES]
 
 
-async def walk(site, node, paths):
-    """Return the paths of the state at which a local caller sees the mark."""
-    marked = set()
-    for path, methods in paths.items():
-        for url in list_urls(path):
-            answer = await site.ask(node, None, url, {} if "post" in methods else None, peer=STRANGER)
-            assert MARK not in answer.text, url
-            if path not in STATE:
-                assert (answer.status, answer.json["code"]) == (403, "no-tokens"), url
-                continue
-            local = await site.ask(node, None, url)
-            assert answer.status == local.status == 200, url
-            if MARK in local.text:
-                marked.add(path)
-    return marked
+def list_pairs(*lists):
+    return {(place, name) for shown in lists for place, names in shown.items() for name in names}
+
+
+def test_another_machine_reads_the_state_and_nothing_else(walks):
+    for walk in walks:
+        answered = {place.split()[0] for place in walk.shown} | {"/openapi.json"}
+        assert answered == STATE_PATHS | {"/whoami", "/healthz", "/readyz", "errors"}
+        assert not answered & walk.refused
+        assert walk.marked >= {"/jobs", "/jobs/{name}", "/jobs/{name}/runs", "/runs", "/audit", "/audit/to-repair"}
+        assert "/summary" in walk.marked
+
+
+def test_a_stranger_gets_what_the_release_gave_and_no_more(walks):
+    released = list_pairs(json.loads(RELEASED.read_text()))
+    shown = list_pairs(*(walk.shown for walk in walks))
+    assert {(place, name) for place, name in shown - released if not ADDED & {name, *place.split()}} == set()
+    assert released - shown == set()
+
+
+def test_a_stranger_gets_all_that_probes_need(walks):
+    needed = list_pairs({place: names.split() for place, names in MONITORED.items()})
+    assert needed - list_pairs(*(walk.shown for walk in walks)) == set()
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (JobJson, {"clusterOwner": "a"}),
+        (ClusterJson, {"lease": dict.fromkeys(("name", "namespace", "electionName", "leaseId", "path"), "x")}),
+    ],
+)
+def test_a_stranger_gets_what_probes_need_of_other_clusters(kind, value):
+    assert hide_details(value, kind) == value
+
+
+class Part(TypedDict):
+    old: Public[int]
+    new: int
+
+
+class Whole(TypedDict):
+    parts: NotRequired[Public[dict[str, list[Part | None]]]]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "shown"),
+    [
+        (Whole, {"parts": {"new": [{"old": 1, "new": 2}, None]}, "other": 3}, {"parts": {"new": [{"old": 1}, None]}}),
+        (DecisionJson, {"evidence": {"leader": "a", "new": MARK}}, {"evidence": {"leader": "a"}}),
+        (ConditionJson, {"reason": "new", "message": MARK}, {"reason": "new", "message": f"new {HIDDEN}"}),
+    ],
+)
+def test_what_is_new_is_private(kind, value, shown):
+    assert has_details(kind)
+    assert hide_details(value, kind) == shown
+
+
+@pytest.mark.parametrize("kind", [StatusJson, ActivityJson])
+def test_strangers_share_the_large_cached_answers(kind):
+    assert not has_details(kind), "each request would decode the whole answer"
 
 
 @virtual
@@ -102,16 +126,22 @@ async def test_a_stream_ends_when_a_reload_closes_the_port():
 
 
 @pytest.mark.parametrize(
-    ("reason", "shown"),
+    ("reason", "is_shown", "short"),
     [
-        ("failsWhen=nonzeroReturn and retcode=3", None),
-        ("failsWhen=nonzeroReturn and retcode=-100 (executionTimeout of 5 s expired)", None),
-        ("failsWhen=nonzeroReturn and retcode=1 (task 7 raised zebra)", HIDDEN),
-        ("https://zebra answered 500", HIDDEN),
-        ("lost: zebra", f"lost: {HIDDEN}"),
-        ("interrupted: zebra", f"interrupted: {HIDDEN}"),
+        ("failsWhen=nonzeroReturn and retcode=3", True, "exit 3"),
+        ("failsWhen=nonzeroReturn and retcode=-100 (executionTimeout of 5 s expired)", True, "timed out after 5 s"),
+        ("executionTimeout of 5 s expired; zebra may go on", False, "timed out after 5 s"),
+        ("failsWhen=nonzeroReturn and retcode=1 (task 7 raised zebra)", False, None),
+        ("https://zebra answered 500", False, None),
+        ("used more than 64 MiB of memory", False, None),
+        ("launch failed: zebra", False, "could not start"),
+        ("lost: zebra", False, "lost"),
     ],
 )
-def test_only_the_daemons_own_words_about_a_failure_are_shown(reason, shown):
-    run = hide_details({"fail_reason": reason, "fail_text": reason, "handle": "zebra"})
-    assert run == {"fail_reason": shown or reason, "fail_text": HIDDEN if shown else reason}
+def test_only_the_daemons_own_words_about_a_failure_are_shown(reason, is_shown, short):
+    whole = describe_run(RunRecord(RunKey("id", "job", 0), Outcome.FAILURE, 1, 0, 1, 1, reason, handle=MARK))
+    run = hide_details(whole, RunJson)
+    assert MARK not in json.dumps(run)
+    for field in ("fail_reason", "fail_text", "explanation"):
+        assert run[field] == (whole[field] if is_shown else HIDDEN)
+    assert (run["word"], run.get("short_explanation")) == ("failed", short)

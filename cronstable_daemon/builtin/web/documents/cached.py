@@ -131,8 +131,9 @@ class JobsDocument:
                 add_job_runs(after, job, runs, coverage)
                 after |= describe_admission(scopes, waiting) | health | start_nodes
                 add_retries(after, retries)
+                _add_states(before, after)
                 if not self._details:
-                    before, after = hide_details(before), hide_details(after)
+                    before, after = hide_details(before, JobHeadJson), hide_details(after, JobTailJson)
                 entry = _encode_job(inputs, before, after)
             entries[name] = entry
         self._entries = entries
@@ -162,11 +163,14 @@ def _are_countdowns_stale(rendered_at: float, wall: float) -> bool:
     return not 0 <= wall - rendered_at < MAX_COUNTDOWN_AGE
 
 
-def _encode_job(inputs: object, before: JobHeadJson, after: JobTailJson) -> _CachedJob:
-    """Add the job's ``state``, and encode its JSON object as two halves with a gap for the countdown."""
+def _add_states(before: JobHeadJson, after: JobTailJson) -> None:
     whole: JobJson = {**before, "scheduled_in": None, **after}
     add_states(whole)  # `whole` shares its `nodes` with `after`.
     after["state"] = whole["state"]
+
+
+def _encode_job(inputs: object, before: JobHeadJson, after: JobTailJson) -> _CachedJob:
+    """Encode a job's JSON object as two halves with a gap for the countdown."""
     head = dumps(before).removesuffix(b"}") + b',"scheduled_in":'
     tail = b"," + dumps(after).removeprefix(b"{")
     return _CachedJob(inputs, head, tail)

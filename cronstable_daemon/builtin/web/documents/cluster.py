@@ -11,7 +11,7 @@ from cronstable.api import (
 )
 from cronstable_daemon.builtin.web.documents.conditions import describe_conditions, describe_stopping
 from cronstable_daemon.builtin.web.documents.encoding import format_time
-from cronstable_daemon.http_api.cluster import ClaimsJson, ClusterJson, FleetJson, LeaseJson, PeerJson
+from cronstable_daemon.http_api.cluster import ClaimsJson, ClusterJson, FleetJson, FleetNodeJson, LeaseJson, PeerJson
 from cronstable_daemon.http_api.common import JsonObject
 
 SPREAD = "spread"
@@ -95,7 +95,7 @@ def describe_fleet(snapshot: HostSnapshot) -> FleetJson:
         "distribution": "single-leader" if view is None else view.distribution,
         "elect_leader": snapshot.election_configured if view is None else view.elect_leader,
         "interval": fleet.interval,
-        "nodes": [dict(node) for node in fleet.nodes],
+        "nodes": [cast("FleetNodeJson", dict(node)) for node in fleet.nodes],
     }
 
 

@@ -7,7 +7,7 @@ import anyio
 
 from cronstable.api import DecisionRecord, FleetReport, Json, NodeDecisions, Seconds, Verdict, is_missed
 from cronstable_daemon.builtin.web.documents.encoding import dumps_with
-from cronstable_daemon.builtin.web.documents.runs import describe_decision, describe_miss
+from cronstable_daemon.builtin.web.documents.runs import describe_decision, describe_miss, describe_skip
 from cronstable_daemon.http_api.runs import DecisionJson, DecisionsJson, NodeAskedJson
 
 CHANNEL_TIMEOUT: Final[Seconds] = 3.0
@@ -42,9 +42,13 @@ def encode(
 
 
 def _describe_remote(row: Mapping[str, Json], node: str | None) -> DecisionJson:
-    """Return a peer's decision as the API shows it. Peers do not send the field ``missed``."""
-    missed = row.get("verdict") == Verdict.SKIP and is_missed(_get_text(row.get("reason")))
-    return cast("DecisionJson", {**row, "node": node, **describe_miss(missed=missed)})
+    """Return a peer's decision as the API shows it. Peers do not send the fields ``missed`` and ``word``."""
+    decision = cast("DecisionJson", {**row, "node": node})
+    if decision.get("verdict") == Verdict.SKIP:
+        reason = decision.get("reason", "")
+        decision |= describe_miss(missed=is_missed(reason))
+        decision |= describe_skip(reason, decision.get("evidence", {}))
+    return decision
 
 
 def _get_sort_key(row: DecisionJson) -> tuple[str, str]:

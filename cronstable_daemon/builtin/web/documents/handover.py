@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.api import HostSnapshot, Reason, RowKind, RunKey, Trigger, is_missed
+from cronstable.api import HostSnapshot, Reason, RowKind, RunKey, Trigger, is_missed, name_skip
 from cronstable_daemon.builtin.web.documents.cluster_runs import get_job_runs
 from cronstable_daemon.builtin.web.documents.encoding import format_time
 from cronstable_daemon.builtin.web.documents.runs import describe_miss
@@ -44,21 +44,24 @@ class _Occurrence(Struct, frozen=True, order=True):
 def describe_handover(snapshot: HostSnapshot) -> HandoverJson:
     """Return the late starts and the skips among each job's active and latest runs, newest first."""
     found = heapq.nlargest(MAX_OCCURRENCES + 1, _iter_occurrences(snapshot))
-    rows: list[HandoverItemJson] = [
-        {
-            "job": each.job,
-            "node": each.node,
-            "scheduled_at": format_time(each.scheduled_at),
-            "reason": each.reason,
-            "count": each.count,
-            **describe_miss(missed=is_missed(each.reason)),
-        }
-        for each in found[:MAX_OCCURRENCES]
-    ]
-    document: HandoverJson = {"occurrences": rows}
+    document: HandoverJson = {"occurrences": [_describe(each) for each in found[:MAX_OCCURRENCES]]}
     if len(found) > MAX_OCCURRENCES:
         document["truncated"] = True
     return document
+
+
+def _describe(occurrence: _Occurrence) -> HandoverItemJson:
+    item: HandoverItemJson = {
+        "job": occurrence.job,
+        "node": occurrence.node,
+        "scheduled_at": format_time(occurrence.scheduled_at),
+        "reason": occurrence.reason,
+        "count": occurrence.count,
+        **describe_miss(missed=is_missed(occurrence.reason)),
+    }
+    if occurrence.reason in SKIP_REASONS:
+        item["word"] = name_skip(occurrence.reason)
+    return item
 
 
 def _iter_occurrences(snapshot: HostSnapshot) -> Iterator[_Occurrence]:

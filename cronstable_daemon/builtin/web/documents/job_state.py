@@ -5,7 +5,7 @@ The rule reads only the job's other fields.
 
 from typing import Final
 
-from cronstable.api import is_missed
+from cronstable.api import EndCause, is_missed
 from cronstable_daemon.http_api.job_state import BAD_STATES, TROUBLE, count_doubtful, is_on, select_node
 from cronstable_daemon.http_api.jobs import JobExtrasJson, JobJson, NodeRunsJson
 from cronstable_daemon.http_api.runs import RunJson
@@ -84,7 +84,6 @@ def _name_last_result(entry: JobJson) -> str:
 
 def _name_result(run: RunJson) -> str:
     outcome = str(run.get("outcome"))
-    cause, _, _ = str(run.get("fail_reason")).partition(":")
-    if outcome == "unknown" and cause == "interrupted":
-        return cause
+    if outcome == "unknown" and EndCause.parse(run.get("fail_reason")).is_interruption:
+        return "interrupted"
     return _OUTCOME_STATES.get(outcome, outcome)

@@ -2,7 +2,7 @@
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from cronstable.api import (
     DecisionRecord,
@@ -13,6 +13,8 @@ from cronstable.api import (
     RunRecord,
     Verdict,
     is_missed,
+    name_record,
+    name_skip,
 )
 from cronstable_daemon.builtin.web.documents.encoding import dumps_with, format_time, round_figure
 from cronstable_daemon.http_api.jobs import (
@@ -22,6 +24,7 @@ from cronstable_daemon.http_api.runs import (
     ConfirmedJson,
     DecisionJson,
     DecisionsJson,
+    ExplanationJson,
     FailTextJson,
     ManualStartJson,
     MissedJson,
@@ -32,6 +35,7 @@ from cronstable_daemon.http_api.runs import (
     RunRowJson,
     RunsJson,
     StatsJson,
+    WordJson,
 )
 
 
@@ -39,6 +43,7 @@ def describe_run(record: RunRecord) -> RunResultJson:
     """Return the JSON object for a finished run or a skip."""
     run: RunResultJson = {
         "outcome": record.outcome.value,
+        **_explain(record),
         "exit_code": record.exit_code,
         "started_at": format_time(record.started_at),
         "finished_at": format_time(record.finished_at),
@@ -65,6 +70,28 @@ def describe_run(record: RunRecord) -> RunResultJson:
     if record.cancelled_by is not None:
         run["cancelled_by"] = record.cancelled_by
     return run
+
+
+def _explain(record: RunRecord) -> ExplanationJson:
+    """Return a row's word, and the explanations that say more than that word."""
+    word = name_record(record)
+    fields: ExplanationJson = {"word": word}
+    cause = record.end_cause
+    explanation = cause.explain("full").removeprefix(f"{word}: ")
+    if explanation not in ("", word):
+        fields["explanation"] = explanation
+    if record.outcome is Outcome.FAILURE:
+        if short := cause.explain("brief") or explanation:
+            fields["short_explanation"] = short
+    elif record.exit_code and record.outcome in (Outcome.SUCCESS, Outcome.SKIPPED):
+        fields["short_explanation"] = f"{word} (exit {record.exit_code})"
+    return fields
+
+
+def describe_skip(reason: str, evidence: Mapping[str, Json]) -> WordJson:
+    """Return the field ``word`` of a decision to skip."""
+    detail, cause = (fact if isinstance(fact, str) else None for fact in map(evidence.get, ("detail", "cause")))
+    return {"word": name_skip(reason, detail, cause)}
 
 
 def describe_failure(record: RunRecord) -> FailTextJson:
@@ -191,7 +218,7 @@ def describe_decision(record: DecisionRecord) -> DecisionJson:
     for name, fact in decision.evidence.items():
         needs_text = isinstance(fact, float) and not math.isfinite(fact)
         evidence[name] = str(fact) if needs_text else fact
-    return {
+    fields: DecisionJson = {
         "node": record.node,
         "scheduled_at": format_time(record.scheduled_at),
         "decided_at": format_time(record.decided_at),
@@ -202,3 +229,6 @@ def describe_decision(record: DecisionRecord) -> DecisionJson:
         "run_id": record.run_id,
         "provisional": record.provisional,
     }
+    if decision.verdict is Verdict.SKIP:
+        fields |= describe_skip(decision.reason, evidence)
+    return fields

@@ -21,7 +21,6 @@ from cronstable_daemon.builtin.web.endpoints.run_lookup import (
     is_run_of_other_job,
     parse_run,
 )
-from cronstable_daemon.builtin.web.limits.details import EventsWithoutDetails
 from cronstable_daemon.builtin.web.server.context import NODE, ApiContext
 from cronstable_daemon.builtin.web.server.event_log import KINDS, EventSource
 from cronstable_daemon.builtin.web.server.responses import fail, parse_flag, parse_number, respond_json
@@ -103,8 +102,8 @@ class LogStreamEndpoints:
         if unknown := sorted(kinds - set(KINDS)):
             fail(400, f"there are no events {unknown[0][:MAX_ID_LENGTH]!r}; there are {', '.join(KINDS)}")
         may_view = self._context.identify_caller(request).may_view
-        reader = self._events.open_reader(request.headers.get("Last-Event-ID", ""), kinds)
-        return await self._streams.serve(request, reader if may_view else EventsWithoutDetails(reader))
+        reader = self._events.open_reader(request.headers.get("Last-Event-ID", ""), kinds, details=may_view)
+        return await self._streams.serve(request, reader)
 
 
 def _parse_line_number(text: str) -> int | None:

@@ -1,87 +1,122 @@
-"""Removes from a document all that can quote a job's command or output, for a caller who may only read the state.
-
-A field's name decides, so each document that embeds a job, a run or a series is covered.
-"""
+"""Leaves of an answer only the fields that its type marks for a stranger. ``http_api/strangers.py`` has the marks."""
 
 import json
-import re
-from typing import Any, Final, cast
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache, partial
+from typing import Any, cast
+
+from msgspec import inspect
 
 from cronstable_daemon.builtin.web.documents.encoding import dumps
-from cronstable_daemon.builtin.web.server.streams import StreamSource
+from cronstable_daemon.http_api.strangers import MARK, StandIn
 
-HIDDEN: Final = "(hidden without a token)"
-
-_DROPPED: Final = ("description", "params", "param_values", "handle")
-_REPLACED: Final = ("command", "error", "faults")
-_KEPT: Final = (("repair", "command"), ("", "error"))
-"""By parent and name: a command of cronstable, and the error of the node's backend or store."""
-_BY_JOB: Final = ("jobs", "owed")
-"""The fields whose keys are the names of jobs, if they are objects."""
-_QUOTING_CONDITIONS: Final = {
-    "report-undelivered": "a report was not delivered",
-    "peer-report-undelivered": "a report of another node was not delivered",
-    "cron-warning": "cron runs the line of an imported job, or a moved crontab has changed",
-    "reload": "the files have an error",
-}
-"""What replaces the message of a condition or a trouble."""
-
-# A stored row has only a text for its failure. Any text but these can have the words of a runner or of a command.
-_TIMEOUT: Final = r"executionTimeout of \S+ s expired"
-_RULE: Final = r"failsWhen=\w+( and (retcode=-?\d+|std(out|err) (has a match|is not empty)))?"
-_PLAIN_REASON: Final = re.compile(rf"{_RULE}( \({_TIMEOUT}\))?|{_TIMEOUT}|cancelled|interrupted")
-_KIND_OF_REASON: Final = re.compile(r"interrupted:|lost:|launch failed:|replaced")
+type _Filter = Callable[[Any], object]
 
 
-def hide_details[T](value: T, parent: str = "") -> T:
-    """Return a copy of a JSON value without the details. ``parent`` is the name of the field that holds it."""
-    if isinstance(value, list):
-        return cast("T", [hide_details(item, parent or "items") for item in value])
-    if not isinstance(value, dict):
-        return value
-    fields = {}
-    for name, item in value.items():
-        if name in _BY_JOB and isinstance(item, dict):
-            fields[name] = {job: hide_details(entry, name) for job, entry in item.items()}
-        elif name not in _DROPPED:
-            fields[name] = hide_details(item, name)
-    _hide_texts(fields, parent)
-    return cast("T", fields)
+def hide_details[T](value: T, kind: type) -> T:
+    """Return a stranger's copy of a JSON value of the type ``kind``."""
+    return cast("T", _get_filter(kind)(value))
 
 
-def _hide_texts(fields: dict[str, Any], parent: str) -> None:
-    for name in _REPLACED:
-        if fields.get(name) and (parent, name) not in _KEPT:
-            fields[name] = HIDDEN
-    if parent == "undone":
-        fields.pop("error", None)  # Clients would show the placeholder as a line of output.
-    if parent in ("conditions", "troubles") and fields["reason"] in _QUOTING_CONDITIONS:
-        fields["message"] = f"{_QUOTING_CONDITIONS[fields['reason']]} {HIDDEN}"
-    if parent == "reload" and fields.get("error"):
-        fields["error"] = f"the files have an error {HIDDEN}"
-    reason = fields.get("fail_reason")
-    if reason and not _PLAIN_REASON.fullmatch(reason):
-        kind = _KIND_OF_REASON.match(reason)  # Clients name the state by it.
-        fields["fail_reason"] = HIDDEN if kind is None else f"{kind[0]} {HIDDEN}"
-        if "fail_text" in fields:
-            fields["fail_text"] = HIDDEN
-    may_quote_reason = parent == "incidents" or fields.get("cause") in ("failure", "cancelled")
-    if may_quote_reason and "text" in fields:
-        fields["text"] = re.split(r"[:;]| \(", fields["text"])[0]
-
-
-def hide_encoded(body: bytes, parent: str = "") -> bytes:
+def hide_encoded(body: bytes, kind: type) -> bytes:
     """Act like ``hide_details`` on encoded JSON."""
-    return dumps(hide_details(json.loads(body), parent))
+    return dumps(hide_details(json.loads(body), kind))
 
 
-class EventsWithoutDetails:
-    """A ``StreamSource`` that applies ``hide_details`` to each event of another."""
+@cache
+def has_details(kind: type) -> bool:
+    """Return False if all fields of a type are public, so that a stranger can share the cached answer of others."""
+    return not all(map(_is_public, _iter_fields(inspect.type_info(kind))))
 
-    def __init__(self, source: StreamSource) -> None:
-        self._source = source
 
-    async def take(self) -> bytes | None:
-        """Return the next chunk, which has whole events."""
-        chunk = await self._source.take()
-        return chunk and re.sub(rb"(?m)(?<=^data: ).*", lambda data: hide_encoded(data[0], "event"), chunk)
+def _is_public(field: inspect.Field) -> bool:
+    marks = _get_marks(field.type)
+    return MARK in marks and marks[MARK] is None
+
+
+def _iter_fields(kind: inspect.Type) -> Iterator[inspect.Field]:
+    """Yield the fields of all objects in a type."""
+    match kind:
+        case inspect.TypedDictType(fields=fields):
+            for field in fields:
+                yield field
+                yield from _iter_fields(field.type)
+        case (
+            inspect.Metadata(type=inner) | inspect.CollectionType(item_type=inner) | inspect.DictType(value_type=inner)
+        ):
+            yield from _iter_fields(inner)
+        case inspect.UnionType(types=members):
+            for member in members:
+                yield from _iter_fields(member)
+
+
+def _get_marks(kind: inspect.Type) -> Mapping[str, Any]:
+    return (kind.extra or {}) if isinstance(kind, inspect.Metadata) else {}
+
+
+@cache
+def _get_filter(kind: type) -> _Filter:
+    """Read the marks once, because GET /jobs filters an entry for each job."""
+    return _build_filter(inspect.type_info(kind)) or (lambda value: value)
+
+
+def _build_filter(kind: inspect.Type) -> _Filter | None:
+    """Return the filter of a type, or None if no object with declared fields is in it."""
+    match kind:
+        case inspect.TypedDictType():
+            return _ObjectFilter(kind)
+        case inspect.Metadata(type=inner):
+            return _build_filter(inner)
+        case inspect.CollectionType(item_type=inner) if each := _build_filter(inner):
+            return partial(_filter_items, each)
+        case inspect.DictType(value_type=inner) if each := _build_filter(inner):
+            return partial(_filter_values, each)
+        case inspect.UnionType(types=members) if found := [*filter(None, map(_build_filter, members))]:
+            (only,) = found  # A value does not show which of two object types it has.
+            return partial(_filter_optional, only)
+    return None
+
+
+def _filter_items(each: _Filter, items: Iterable[object]) -> list[object]:
+    return [each(item) for item in items]
+
+
+def _filter_values(each: _Filter, entries: Mapping[str, object]) -> dict[str, object]:
+    return {key: each(entry) for key, entry in entries.items()}
+
+
+def _filter_optional(inner: _Filter, value: object) -> object:
+    return None if value is None else inner(value)
+
+
+class _ObjectFilter:
+    """Keeps the marked fields of an object."""
+
+    def __init__(self, kind: inspect.TypedDictType) -> None:
+        self._plain: set[str] = set()
+        self._nested: dict[str, _Filter] = {}
+        self._stand_ins: dict[str, StandIn] = {}
+        for field in kind.fields:
+            marks = _get_marks(field.type)
+            if MARK not in marks:
+                continue
+            if marks[MARK] is not None:
+                self._stand_ins[field.name] = marks[MARK]
+            elif (nested := _build_filter(field.type)) is not None:
+                self._nested[field.name] = nested
+            else:
+                self._plain.add(field.name)
+
+    def __call__(self, whole: Mapping[str, Any]) -> dict[str, object]:
+        shown = {}
+        for name, value in whole.items():
+            if name in self._plain:
+                shown[name] = value
+            elif name in self._nested:
+                shown[name] = self._nested[name](value)
+            elif name in self._stand_ins:
+                if not value:
+                    shown[name] = value
+                elif (other := self._stand_ins[name](value, whole)) is not None:
+                    shown[name] = other
+        return shown

@@ -1,6 +1,7 @@
 """The aiohttp application: its routes and the middleware for access control, errors and timeouts."""
 
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Final, cast
 
 import anyio
@@ -26,7 +27,7 @@ from cronstable_daemon.builtin.web.endpoints.periods import PeriodEndpoints
 from cronstable_daemon.builtin.web.endpoints.planning import ScheduleEndpoints
 from cronstable_daemon.builtin.web.endpoints.queries import QueryEndpoints
 from cronstable_daemon.builtin.web.endpoints.rerun_steps import RerunStepEndpoint
-from cronstable_daemon.builtin.web.limits.details import hide_encoded
+from cronstable_daemon.builtin.web.limits.details import has_details, hide_details, hide_encoded
 from cronstable_daemon.builtin.web.limits.host import limit_host
 from cronstable_daemon.builtin.web.limits.job_limit import JobLimit
 from cronstable_daemon.builtin.web.server.auth import AccessControl, Caller, is_cross_site, is_dashboard_behind_proxy
@@ -46,15 +47,16 @@ from cronstable_daemon.builtin.web.server.responses import (
 from cronstable_daemon.builtin.web.server.route_rights import (
     ALL_JOBS_NEEDED,
     FOR_USERS,
-    STATE_WITH_DETAILS,
+    SELF_FILTERING,
     TOKEN_NEEDED,
     choose_scope,
 )
-from cronstable_daemon.builtin.web.server.routes import Endpoint, Route, collect_routes, get
+from cronstable_daemon.builtin.web.server.routes import JSON, Endpoint, Route, collect_routes, get
 from cronstable_daemon.builtin.web.server.streams import StreamSender
 from cronstable_daemon.builtin.web.server.tls_contexts import TlsContexts
 from cronstable_daemon.builtin.web.server.users import find_uid
 from cronstable_daemon.builtin.web.settings import WebSettings
+from cronstable_daemon.http_api.common import RefusalJson
 from cronstable_daemon.http_api.node import OpenApiJson
 from cronstable_daemon.http_api.refusal_codes import Code
 
@@ -65,6 +67,7 @@ READ_TIMEOUT: Final = 10.0
 """Seconds for a request body to arrive."""
 WRITE_TIMEOUT: Final = 30.0
 """Seconds for a client to read its response before it is disconnected."""
+_MAY_VIEW: Final = web.RequestKey("may_view", bool)
 
 
 class _LimitedHandlers(Struct, frozen=True):
@@ -103,6 +106,7 @@ class Api:
         self.routes = (*self._fixed_routes, *metrics)
         self.pages = self._all_pages if settings.ui else ()
         self._enabled_paths = frozenset(route.path for route in (*self.routes, *self.pages))
+        self._answer_types = {route.path: route.response for route in self.routes if route.method == "GET"}
         self._openapi: bytes | None = None
         self._public_paths = frozenset(route.path for route in (*self.routes, *self.pages) if route.public)
         self._limited: dict[str, _LimitedHandlers] = {}  # by the caller's label
@@ -141,14 +145,22 @@ class Api:
         routes = self._list_routes(context, LimitedEvents(self.events, limit))
         return _LimitedHandlers(caller, limit, {(route.method, route.path): route.endpoint for route in routes})
 
-    async def _respond_without_details(self, request: web.Request) -> web.Response:
-        """Call the usual handler, and remove the details from its JSON."""
-        whole = cast("web.Response", await request.match_info.handler(request))
-        if whole.status == 304:
+    def _filter_for_stranger(self, request: web.Request, path: str, handler: Handler) -> Handler:
+        """Return a handler whose JSON has only the fields that a caller without ``view`` may read."""
+        if request.method not in ("GET", "HEAD"):
+            return handler  # The caller has the right to the action, and so to its result.
+        kind = self._answer_types.get(path)
+        if kind is None or path in SELF_FILTERING or not has_details(kind):
+            return handler
+        return partial(self._respond_without_details, handler, kind)
+
+    async def _respond_without_details(self, handler: Handler, kind: type, request: web.Request) -> web.Response:
+        whole = cast("web.Response", await handler(request))
+        if whole.status != 200 or whole.content_type != JSON:
             return whole
         body = cast("bytes", whole.body)
         # The handler's entity tag is a hash of the details too, so it is replaced.
-        shown = await self._context.render_in_thread(lambda: hide_encoded(body))
+        shown = await self._context.render_in_thread(lambda: hide_encoded(body, kind))
         return respond_with_etag(request, shown) if "ETag" in whole.headers else respond_encoded(shown)
 
     @get("/openapi.json", "Get this OpenAPI document", OpenApiJson, 304)
@@ -190,7 +202,7 @@ class Api:
         try:
             if self._guard.hosts.find_foreign_name(request) and request.path not in self._public_paths:
                 await self._guard.hosts.look_up_names(self._host)
-            handler = self._admit(request) or handler
+            handler = self._admit(request, handler)
             with self._guard.users.count_request(request):
                 if request.can_read_body:
                     await _read_body(request)
@@ -222,7 +234,10 @@ class Api:
         """Return the response for an exception. Unexpected exceptions are logged and hidden from the client."""
         match error:
             case ApiError():
-                response = respond_error(error.status, error.reason, error.fields)
+                fields = error.fields
+                if fields and not request.get(_MAY_VIEW):
+                    fields = hide_details(fields, RefusalJson)
+                response = respond_error(error.status, error.reason, fields)
                 if error.status == 401 and is_dashboard_behind_proxy(request):
                     # After a 401, the browser would forget the proxy's password and ask for it again.
                     response.set_status(403)
@@ -245,12 +260,12 @@ class Api:
         self._host.log.error("web: %s %r failed", request.method, request.path, exc_info=error)
         return respond_error(500, "internal error; see the log of this node")
 
-    def _admit(self, request: web.Request) -> Handler | None:
+    def _admit(self, request: web.Request, usual: Handler) -> Handler:
         """Act like ``_check_access``, but fail with 421 if another node should answer."""
         resource = request.match_info.route.resource
         path = "" if resource is None else resource.canonical
         try:
-            handler = self._check_access(request, path)
+            handler = self._check_access(request, path, usual)
         except ApiError:
             # A stopping node does not reload, so it may lack the caller's token.
             decline_unless_ready(self._host, request)
@@ -260,8 +275,8 @@ class Api:
         self._standby_guard.check(request, path)
         return handler
 
-    def _check_access(self, request: web.Request, path: str) -> Handler | None:
-        """Fail with 401, 403 or 404, or return the handler that takes the place of the usual one, if any."""
+    def _check_access(self, request: web.Request, path: str, usual: Handler) -> Handler:
+        """Fail with 401, 403 or 404, or return the handler for this caller."""
         headers = request.headers
         if is_cross_site(request.method, headers.get("Origin"), headers.get("Host"), self._settings.origins):
             fail(
@@ -269,8 +284,9 @@ class Api:
                 "requests from pages of other sites are refused; add this one to web.allowedOrigins",
             )
         if request.path in self._public_paths and find_uid(request) is None:
-            return None
+            return self._filter_for_stranger(request, path, usual)
         caller = self._guard.find_caller(request)
+        request[_MAY_VIEW] = caller.may_view
         if caller.is_user and path not in FOR_USERS:
             fail(403, "this needs sudo; without it, you can only see, run, cancel, pause and resume your own jobs")
         self._guard.authorize(caller, choose_scope(request, path), token_needed=path in TOKEN_NEEDED)
@@ -278,14 +294,11 @@ class Api:
             raise web.HTTPNotFound
         cast("Connection", request.protocol).caller = caller
         if not path or request.method == "OPTIONS":
-            return None
-        if not caller.may_view and path in STATE_WITH_DETAILS:
-            return self._respond_without_details
-        if not caller.jobs:
-            return None
-        if path in ALL_JOBS_NEEDED:
+            return usual
+        if caller.jobs and path in ALL_JOBS_NEEDED:
             fail(403, f"token {caller.label!r} is limited to some jobs, and this needs a token for all")
-        return self._find_limited_handler(request, path, caller)
+        handler = self._find_limited_handler(request, path, caller) if caller.jobs else usual
+        return handler if caller.may_view else self._filter_for_stranger(request, path, handler)
 
 
 async def _read_body(request: web.Request) -> None:

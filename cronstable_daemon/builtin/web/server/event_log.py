@@ -1,7 +1,7 @@
 """Keeps this node's recent events with sequence numbers, so that clients of GET /events can resume."""
 
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import replace
 from itertools import islice
 from typing import Final
@@ -24,16 +24,39 @@ from cronstable.api import (
 )
 from cronstable_daemon.builtin.web.documents.cluster import SPREAD
 from cronstable_daemon.builtin.web.documents.events import describe_event
+from cronstable_daemon.builtin.web.limits.details import hide_details
 from cronstable_daemon.builtin.web.limits.job_limit import JobLimit, hide_error
 from cronstable_daemon.builtin.web.server.streams import encode_event
 from cronstable_daemon.http_api.common import Answer
-from cronstable_daemon.http_api.events import ClusterEventJson, HelloJson, RemoteEventJson, ResetJson
+from cronstable_daemon.http_api.events import (
+    ClusterEventJson,
+    DecidedEventJson,
+    FinishedEventJson,
+    HelloJson,
+    LeadershipEventJson,
+    QuorumEventJson,
+    ReloadedEventJson,
+    RemoteEventJson,
+    ResetJson,
+    StartedEventJson,
+)
 
 MAX_EVENTS: Final = 2_000
 """Number of events kept for clients that reconnect or fall behind."""
 EVENTS_PER_CHUNK: Final = 100
 """Maximum number of events in one write, which bounds the memory used per client."""
-KINDS: Final = ("started", "finished", "skipped", "decided", "leadership", "quorum", "cluster", "reloaded", "remote")
+KINDS: Final[Mapping[str, type]] = {
+    "started": StartedEventJson,
+    "finished": FinishedEventJson,
+    "skipped": DecidedEventJson,
+    "decided": DecidedEventJson,
+    "leadership": LeadershipEventJson,
+    "quorum": QuorumEventJson,
+    "cluster": ClusterEventJson,
+    "reloaded": ReloadedEventJson,
+    "remote": RemoteEventJson,
+}
+"""The events that a client can choose, each with the type of its data."""
 CLUSTER_POLL_INTERVAL: Final[Seconds] = 0.1
 """Seconds between checks of the cluster view while a client is connected."""
 REMOTE_POLL_INTERVAL: Final[Seconds] = 0.5
@@ -58,12 +81,13 @@ class ClusterState(Struct, frozen=True):
 
 
 class _NumberedEvent(Struct, eq=False):
-    """An event with its sequence number. ``encoded`` is filled in when the first client needs it."""
+    """An event with its sequence number. Each encoding is filled in when the first client needs it."""
 
     number: int
     kind: str
     event: Event | ClusterState | RemoteChange
     encoded: bytes = b""
+    for_strangers: bytes = b""
 
 
 class EventLog:
@@ -148,16 +172,20 @@ class EventLog:
             self._added.set()
         self._added = None
 
-    def open_reader(self, last_id: str, kinds: frozenset[str], limit: JobLimit | None = None) -> EventReader:
+    def open_reader(
+        self, last_id: str, kinds: frozenset[str], limit: JobLimit | None = None, *, details: bool = True
+    ) -> EventReader:
         """Return a reader of the events after ``last_id`` (default: from now on) of ``kinds`` (default: all)."""
         self._note_first_client()
         if not last_id:
-            return EventReader(self, self.last, kinds, limit, reset_reason="")
+            return EventReader(self, self.last, kinds, limit, reset_reason="", details=details)
         prefix, _, number = last_id.partition(":")
         known = prefix == self._id_prefix and number.isascii() and number.isdigit() and len(number) < 16
         if not known or int(number) > self.last:
-            return EventReader(self, self.last, kinds, limit, reset_reason="the node or its service restarted")
-        return EventReader(self, int(number), kinds, limit, reset_reason="")
+            return EventReader(
+                self, self.last, kinds, limit, reset_reason="the node or its service restarted", details=details
+            )
+        return EventReader(self, int(number), kinds, limit, reset_reason="", details=details)
 
     def format_id(self, number: int) -> str:
         """Return the id that clients see for the event with this sequence number."""
@@ -190,15 +218,25 @@ class EventLog:
     def encode(self, entry: _NumberedEvent) -> bytes:
         """Return the entry encoded as a server-sent event."""
         if not entry.encoded:
-            match entry.event:
-                case ClusterState():
-                    data: Answer = _describe_cluster_state(entry.event)
-                case RemoteChange(job, node):
-                    data = RemoteEventJson(job=job, node=node)
-                case event:
-                    data = describe_event(event)
-            entry.encoded = encode_event(entry.kind, data, self.format_id(entry.number))
+            entry.encoded = encode_event(entry.kind, _describe(entry.event), self.format_id(entry.number))
         return entry.encoded
+
+    def encode_for_stranger(self, entry: _NumberedEvent) -> bytes:
+        """Act like ``encode``, with only the fields that a caller without ``view`` may see."""
+        if not entry.for_strangers:
+            data = hide_details(_describe(entry.event), KINDS[entry.kind])
+            entry.for_strangers = encode_event(entry.kind, data, self.format_id(entry.number))
+        return entry.for_strangers
+
+
+def _describe(event: Event | ClusterState | RemoteChange) -> Answer:
+    match event:
+        case ClusterState():
+            return _describe_cluster_state(event)
+        case RemoteChange(job, node):
+            return RemoteEventJson(job=job, node=node)
+        case _:
+            return describe_event(event)
 
 
 class LimitedEvents(Struct, frozen=True):
@@ -207,9 +245,9 @@ class LimitedEvents(Struct, frozen=True):
     log: EventLog
     limit: JobLimit
 
-    def open_reader(self, last_id: str, kinds: frozenset[str]) -> EventReader:
+    def open_reader(self, last_id: str, kinds: frozenset[str], *, details: bool = True) -> EventReader:
         """Act like ``EventLog.open_reader``."""
-        return self.log.open_reader(last_id, kinds, self.limit)
+        return self.log.open_reader(last_id, kinds, self.limit, details=details)
 
 
 type EventSource = EventLog | LimitedEvents
@@ -236,8 +274,16 @@ class EventReader:
     """The ``StreamSource`` for one client of GET /events."""
 
     def __init__(
-        self, log: EventLog, after: int, kinds: frozenset[str], limit: JobLimit | None, reset_reason: str
+        self,
+        log: EventLog,
+        after: int,
+        kinds: frozenset[str],
+        limit: JobLimit | None,
+        reset_reason: str,
+        *,
+        details: bool,
     ) -> None:
+        self._details = details
         self._log = log
         self._limit = limit
         self._after = after
@@ -250,7 +296,7 @@ class EventReader:
         chunk = self._encode_reset(self._reset_reason) if self._reset_reason else b""
         self._reset_reason = ""
         if self._is_first_chunk and not chunk:
-            chunk = encode_event("hello", HelloJson(last=self._after), self._log.format_id(self._after))
+            chunk = self._encode_own("hello", HelloJson(last=self._after), HelloJson)
         self._is_first_chunk = False
         while not chunk:
             await self._log.wait_after(self._after)
@@ -269,12 +315,17 @@ class EventReader:
                 continue
             shown = entry if self._limit is None else _limit_event(entry, self._limit)
             if shown is not None:
-                encoded.append(self._log.encode(shown))
+                encoded.append(self._log.encode(shown) if self._details else self._log.encode_for_stranger(shown))
         return b"".join(encoded)
 
     def _encode_reset(self, reason: str) -> bytes:
         """Return a ``reset`` event, which tells the client to fetch its state again."""
-        return encode_event("reset", ResetJson(reason=reason), self._log.format_id(self._after))
+        return self._encode_own("reset", ResetJson(reason=reason), ResetJson)
+
+    def _encode_own(self, name: str, data: Answer, kind: type) -> bytes:
+        """Encode an event that only this client gets."""
+        shown = data if self._details else hide_details(data, kind)
+        return encode_event(name, shown, self._log.format_id(self._after))
 
 
 def _strip_output(event: Event) -> Event:

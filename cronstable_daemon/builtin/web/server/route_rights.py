@@ -11,23 +11,18 @@ from aiohttp import web
 from cronstable_daemon.builtin.web.server.auth import SAFE_METHODS
 from cronstable_daemon.builtin.web.settings import CONTROL, START, STATE, VIEW
 
-STATE_AS_IS: Final = frozenset(
+STATE_PATHS: Final = frozenset(
     {
         *("/version", "/job-set-id", "/openapi.json", "/metrics", "/status", "/activity", "/node", "/node/history"),
-        *("/calendar.ics", "/jobs/{name}/calendar.ics"),
-        *("/jobs", "/events"),  # These two call ``hide_details`` for each entry, because they are cached or endless.
-    }
-)
-"""Paths that show the state, and whose handlers give each caller only what it may see."""
-STATE_WITH_DETAILS: Final = frozenset(
-    {
-        *("/summary", "/runs", "/audit", "/audit/to-repair", "/state", "/drain/status"),
-        *("/cluster", "/members", "/fleet", "/handover", "/leadership"),
-        *(f"/jobs/{{name}}{end}" for end in ("", "/runs", "/decisions", "/resources", "/trends")),
+        *("/jobs", "/events", "/calendar.ics", "/summary", "/runs", "/audit", "/audit/to-repair", "/state"),
+        *("/drain/status", "/cluster", "/members", "/fleet", "/handover", "/leadership"),
+        *(f"/jobs/{{name}}{end}" for end in ("", "/runs", "/decisions", "/resources", "/trends", "/calendar.ics")),
         *(f"/schedule/{end}" for end in ("preview", "pressure", "starts", "suggest", "why")),
     }
 )
-"""Paths that show the state in JSON. It passes through ``hide_details`` for a caller without ``view``."""
+"""Paths that show the state. A caller without ``view`` gets only the marked fields of their JSON."""
+SELF_FILTERING: Final = frozenset({"/jobs", "/events"})
+"""Paths whose handlers call ``hide_details`` for each entry, because their answers are cached or endless."""
 
 TOKEN_NEEDED: Final = frozenset({"/shutdown"})
 """Paths that always need a token. They are refused if no token is configured."""
@@ -53,7 +48,7 @@ def choose_scope(request: web.Request, path: str) -> str | None:
         return START if is_plain_start else CONTROL
     if path == "/whoami":
         return None
-    if path in STATE_AS_IS or path in STATE_WITH_DETAILS:
+    if path in STATE_PATHS:
         return STATE
     has_no_content = not path or request.method == "OPTIONS"
     return STATE if has_no_content else VIEW

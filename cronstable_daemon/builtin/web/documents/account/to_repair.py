@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Sequence
 
-from cronstable.api import HostSnapshot, JobHistory, RepairEntry, RepairList, RepairPlan, make_judge
+from cronstable.api import HostSnapshot, JobHistory, RepairEntry, RepairList, RepairPlan, make_judge, name_record
 from cronstable_daemon.builtin.web.documents.account.period import describe_beginning
 from cronstable_daemon.builtin.web.documents.account.undone import UndoneWorkDocument, describe_command, describe_span
 from cronstable_daemon.builtin.web.documents.conditions import describe_unread
@@ -104,11 +104,13 @@ class ToRepairDocument:
         }
 
     def _describe_incident(self, entry: RepairEntry) -> IncidentJson:
+        row = entry.series.row
         return {
             "job": entry.job.name,
             "node": entry.node,
             "timezone": name_zone(entry.job),
             "at": format_time(entry.series.first),
+            "word": "missed" if row is None else name_record(row),
             "text": entry.text,
             "repair": describe_command(entry.repair, self._snapshot.node_name),
         }
