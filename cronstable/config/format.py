@@ -2,13 +2,18 @@
 
 import json
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Literal
+from typing import Final, Literal
 
 from msgspec.structs import replace
 
-from cronstable.model.finding import Finding, Severity, format_key_path
+from cronstable.config.problems import SKIPPED
+from cronstable.model.finding import Finding, ProblemKind, Severity, format_key_path
+from cronstable.model.printable import format_count, format_names
 from cronstable.plugin.hints import INSTALL_WITH
 lazy from cronstable.plugin.install_command import merge_install_commands
+
+_VARIABLES_SHOWN: Final = 12
+_SUBJECTS_SHOWN: Final = 6
 
 
 def format_findings(findings: Iterable[Finding], fmt: Literal["text", "json"] = "text") -> str:
@@ -34,6 +39,20 @@ def _format_lines(findings: Sequence[Finding]) -> Iterator[str]:
     for finding, hint, command in parts:
         yield _format_line(replace(finding, hint=hint) if command in commands else finding)
     yield f"install the missing plugins with: {merge_install_commands(dict.fromkeys(commands))}"
+
+
+def summarize_skips(findings: Iterable[Finding]) -> str | None:
+    """Name on one line what offline validation has skipped, or return None if it has skipped nothing."""
+    skipped = [finding for finding in findings if finding.kind is ProblemKind.SKIPPED_CHECK]
+    if not skipped:
+        return None
+    subjects = [each.message.removeprefix(SKIPPED) for each in skipped if each.variable is None]
+    if variables := sorted({each.variable for each in skipped if each.variable}):
+        noun = "the variable" if len(variables) == 1 else "the variables"
+        subjects.insert(0, f"{noun} {format_names(variables, _VARIABLES_SHOWN)}")
+    if (more := len(subjects) - _SUBJECTS_SHOWN) > 0:
+        subjects[_SUBJECTS_SHOWN:] = [f"{more} more, which --json lists"]
+    return f"{format_count(len(skipped), 'check')} skipped: {'; '.join(subjects)}"
 
 
 def format_advisories(findings: Iterable[Finding]) -> Iterator[str]:

@@ -16,7 +16,7 @@ from cronstable.config.calendars import Calendars
 from cronstable.config.document import Map, YamlDocument
 from cronstable.config.fault_reporters import get_reporters, list_refusal_reporters
 from cronstable.config.files import Reader, Source, list_includes
-from cronstable.config.gaps import list_gaps
+from cronstable.config.gaps import drop_unfounded, list_gaps, list_unset_variables
 from cronstable.config.interpolate import Interpolator
 from cronstable.config.job_options import FileDefaults, OptionsBuilder, digest
 from cronstable.config.jobs import JobCollector, MergedJobs
@@ -178,13 +178,15 @@ class _Loader(Struct, dict=True):
             all_jobs.check_all_jobs(self.job_set, self.plugins, path, self._list_sections(), self.top.documents)
         all_jobs.warn_of_unseen_crontabs(self.job_set, self.plugins)
         self.reader.warn_of_ignored_crontabs()
-        if "state" not in self.top.names:
-            set_up.check_jobs_without_state(self.job_set, self.top.cluster)
+        if "state" not in self.top.names and self.top.knows_cluster:
+            set_up.check_jobs_without_state(self.job_set, self.top.written_cluster)
         if self.top.cluster is not None and peers.has_peers(self.top.cluster) and not self.findings.has_errors:
             set_up.check_peer_cluster(self.job_set, self.top.cluster, self.top.state, self.top.documents)
         self._advise_of_unrunnable_jobs()
         self._watch_accounts()
         self._watch_zones()
+        gaps = tuple(list_gaps(self.job_set, self.top.unset, self.top.guessed))
+        drop_unfounded(self.job_set, gaps)
         findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
         reporters = self._list_refusal_reporters(node)
@@ -194,7 +196,7 @@ class _Loader(Struct, dict=True):
         jobs = tuple(self.job_set.jobs)
         config = Config(
             jobs=jobs,
-            cluster=self.top.cluster or self.top.unparsed_cluster,
+            cluster=self.top.written_cluster,
             sections=self.top.sections,
             settings=self.top.settings,
             logging=self.top.sections.pop("logging", None),
@@ -209,7 +211,8 @@ class _Loader(Struct, dict=True):
             empty_files=self._empty_files,
             min_nodes=read_min_nodes(self.top.sections.get("notify", {})),
             min_problem_duration=read_min_duration(self.top.sections.get("notify", {})),
-            gaps=tuple(list_gaps(self.job_set, self.top.unset, self.top.guessed)),
+            gaps=gaps,
+            unset_variables=list_unset_variables(self.job_set, self.environ) if self.findings.offline else {},
             shared_reporters=get_reporters(self.job_set.shared.merged.get("alert")),
             faults=tuple(self.findings.faults),
             own_host=own_host,
@@ -278,8 +281,9 @@ class _Loader(Struct, dict=True):
             jobs = self.job_set.by_name.values()
             for problem in no_effect.check_notify(root.keys["notify"], jobs, self.top.names, self.plugins):
                 self.job_set.report_once(root, problem)
-            for problem in check_min_nodes(root.keys["notify"], self.top.cluster, documents):
-                self.job_set.report_once(root, problem)
+            if self.top.knows_cluster:
+                for problem in check_min_nodes(root.keys["notify"], self.top.written_cluster, documents):
+                    self.job_set.report_once(root, problem)
 
     def _watch_accounts(self) -> None:
         """Watch the local accounts, so that a leader that loses a job's user gives way before the job is due."""

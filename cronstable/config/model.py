@@ -1,7 +1,7 @@
 """The loaded configuration and the findings collected while loading it."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from functools import cached_property
 from typing import Any, Final
@@ -69,6 +69,13 @@ class StateConfig(Struct, frozen=True):
     is_default: bool = False
 
 
+class UnsetVariable(Struct, frozen=True):
+    """A variable that this machine lacks. ``path`` leads from a job to the value that uses it."""
+
+    path: KeyPath
+    name: str
+
+
 class Gap(Struct, frozen=True):
     """An error that an offline load has passed over, because it is this machine's or concerns a disabled job.
 
@@ -103,6 +110,7 @@ class Config(Struct, frozen=True, dict=True):
     includes, with ``jobs`` only if there is a job. ``empty_files`` hold nothing but white space and comments.
     ``job_variables`` has the name of each ``${VAR}`` in a job or in ``defaults``.
     ``job_name_variables`` has those in a job's name.
+    ``unset_variables`` has, by job, those that an offline load has lacked, even if they have a default.
     ``shared_reporters`` is the ``report`` block of the alert in ``sharedDefaults``.
 
     ``faults`` are the errors that ``--keep-going`` has passed over. ``lacks_jobs``: they have left out some jobs, whose
@@ -127,6 +135,7 @@ class Config(Struct, frozen=True, dict=True):
     gaps: tuple[Gap, ...] = ()
     job_variables: Set[str] = frozenset()
     job_name_variables: Set[str] = frozenset()
+    unset_variables: Mapping[str, Sequence[UnsetVariable]] = {}
     plugin_uses: tuple[PluginUse, ...] = ()
     shared_reporters: Section = {}
     faults: tuple[Finding, ...] = ()
@@ -217,7 +226,7 @@ class Findings(Struct):
     keep_going: bool = False
     faults: dict[Finding, None] = field(default_factory=dict)
     passed_over: dict[Finding, bool] = field(default_factory=dict)  # each gap's finding, and its ``is_mistake``
-    _variables: dict[tuple[str, KeyPath], list[str]] = field(default_factory=dict)  # those that each value uses
+    references: dict[tuple[str, KeyPath], list[str]] = field(default_factory=dict)  # the variables of each value
     _places: dict[str, dict[Finding, None]] = field(default_factory=dict)  # by the message of ``add_once``
     _unknown: set[tuple[str, KeyPath]] = field(default_factory=set)
     _above_unknown: set[tuple[str, KeyPath]] = field(default_factory=set)
@@ -260,7 +269,7 @@ class Findings(Struct):
             if "${" in problem.subject and self.is_unknown(file, problem.path):
                 return  # Its variable is listed already.
             self._mark_unknown(file, problem.path)
-            self.add_once(note_skipped_check(problem.path, problem.subject), file, line, column)
+            self.add_once(note_skipped_check(problem.path, problem.subject, problem.variable), file, line, column)
             return
         if problem.kind is ProblemKind.UNSET_VARIABLE:
             self._mark_unknown(file, problem.path)
@@ -294,10 +303,10 @@ class Findings(Struct):
     def add_references(self, file: str, references: Iterable[tuple[KeyPath, str]]) -> None:
         """Note the path and name of each ``${VAR}``, so that an error about such a value names its variables."""
         for path, name in references:
-            self._variables.setdefault((file, path), []).append(name)
+            self.references.setdefault((file, path), []).append(name)
 
     def _name_variables(self, problem: HostProblem, file: str) -> HostProblem:
-        names = self._variables.get((file, problem.path))
+        names = self.references.get((file, problem.path))
         if not names or problem.variable is not None:
             return problem
         if problem.severity is not Severity.ERROR and not problem.is_excused:
@@ -311,6 +320,10 @@ class Findings(Struct):
         if problem.message not in self._places:
             self.add(finding)
         self._places.setdefault(problem.message, {})[finding] = None
+
+    def remove(self, is_unwanted: Callable[[Finding], bool]) -> None:
+        """Forget some advisories or notes."""
+        self._found = {finding: None for finding in self._found if not is_unwanted(finding)}
 
     def is_error(self, problem: Problem) -> bool:
         """Return True if the problem rejects the configuration."""
@@ -337,7 +350,8 @@ class Findings(Struct):
         return tuple(sorted(map(self._add_count, self._found), key=lambda f: (order[f.file], f.line, f.column)))
 
     def _add_count(self, finding: Finding) -> Finding:
-        if (others := len(self._places.get(finding.message, ())) - 1) < 1:
+        others = len(self._places.get(finding.message, ())) - 1
+        if others < 1 or finding.kind is ProblemKind.SKIPPED_CHECK:
             return finding
         return structs.replace(finding, message=f"{finding.message} (and in {format_count(others, 'other place')})")
 

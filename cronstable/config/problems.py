@@ -2,9 +2,13 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from typing import Final
 
 from cronstable.model.finding import KeyPath, Problem, ProblemKind, Severity
 from cronstable.system.share_reads import NO_ANSWER, NoAnswer
+
+SKIPPED: Final = "skipped "
+"""The start of a note about a skipped check. Its subject follows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,9 +54,9 @@ def classify_read_error(error: OSError) -> ProblemKind:
     return ProblemKind.NO_ANSWER if isinstance(error, NoAnswer) else ProblemKind.OTHER
 
 
-def note_skipped_check(path: KeyPath, subject: str) -> HostProblem:
+def note_skipped_check(path: KeyPath, subject: str, variable: str | None = None) -> HostProblem:
     """Return the note that offline validation has not checked ``subject``."""
-    return HostProblem(path, f"skipped {subject}", Severity.NOTE, kind=ProblemKind.SKIPPED_CHECK)
+    return HostProblem(path, SKIPPED + subject, Severity.NOTE, kind=ProblemKind.SKIPPED_CHECK, variable=variable)
 
 
 def excuse_disabled(problem: Problem) -> Problem:

@@ -64,6 +64,16 @@ class SectionLoader(Struct):
         """The top-level sections in force. The default store counts as ``state``."""
         return set(self.documents) if self.state is None else {*self.documents, "state"}
 
+    @property
+    def written_cluster(self) -> ClusterConfig | None:
+        """The ``cluster`` section, even if its backend could not read its own keys."""
+        return self.cluster or self.unparsed_cluster
+
+    @property
+    def knows_cluster(self) -> bool:
+        """False if there is a ``cluster`` section, but not even its backend is known."""
+        return self.written_cluster is not None or "cluster" not in self.documents
+
     def select_backends(self, root: Map) -> dict[str, Selection]:
         """Select the backends of the file's ``cluster`` and ``state`` sections, if it has them."""
         selections = {}

@@ -15,9 +15,9 @@ from cronstable_daemon.cli.registry import COMMANDS, COMPLETE_VARIABLE, DEFAULT_
 from cronstable_daemon.start.refusal import print_refusal
 from cronstable_daemon.system.signals import handle_early_signals
 lazy from cronstable import __version__
+lazy from cronstable.config.format import summarize_skips
 lazy from cronstable.config.plugin_uses import import_used
 lazy from cronstable.cron.lengths import parse_seconds
-lazy from cronstable.model.finding import ProblemKind
 lazy from cronstable.model.printable import format_count
 lazy from cronstable.plugin.bugs import TRACEBACK_LOG
 lazy from cronstable_daemon.cli.completion import complete
@@ -221,8 +221,8 @@ def _validate(path: str, form: str, *, print_id: bool, offline: bool) -> int:
     if print_id:
         print(result.config.job_set_id)
     elif form == "text":
-        skipped = sum(finding.kind is ProblemKind.SKIPPED_CHECK for finding in result.findings)
-        rest = f", {format_count(skipped, 'check')} skipped" if skipped else ""
+        skipped = summarize_skips(result.findings)
+        rest = f", {skipped}" if skipped else ""
         print(f"{path}: valid, {format_count(len(result.config.jobs), 'job')}{rest}")
     return OK
 

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from cronstable.config import LoadResult, format_findings, load
+from cronstable.model.finding import ProblemKind
 from cronstable.plugin.manager import Plugins, load_plugins
 from cronstable.system.clock import SystemClock
 from cronstable.system.node_files import StateDirectoryFiles, locate_service_store
@@ -53,8 +54,8 @@ def create_loader(path: str, plugins: Plugins, *, keep_going: bool = False, **op
 
 
 def print_findings(result: LoadResult, form: str) -> None:
-    """Print the findings as text on stderr, or as JSON on stdout."""
+    """Print the findings as text on stderr, or as JSON on stdout. Only JSON lists each skipped check."""
     if form == "json":
         print(format_findings(result.findings, "json"))
-    elif result.findings:
-        print(format_findings(result.findings, "text"), file=sys.stderr)
+    elif shown := [finding for finding in result.findings if finding.kind is not ProblemKind.SKIPPED_CHECK]:
+        print(format_findings(shown, "text"), file=sys.stderr)

@@ -114,6 +114,8 @@ def _check_environment(options: JobOptions) -> Iterator[tuple[str, Problem]]:
             yield name, _advise((), message, "make it the parameter's `default`")
         elif _RUN_VARIABLE.fullmatch(name) and name != "CRONSTABLE_FENCE":
             yield name, _advise((), f"this value has no effect, because each run sets {name}", "rename it")
+        elif name in ("TZ", "CRON_TZ") and "${" in f"{value} {options.timezone}":
+            continue  # Offline, an unset variable stays in the text.
         elif name == "CRON_TZ" and value != options.timezone:
             yield name, _advise((), "`CRON_TZ` sets a time zone only in a crontab", "use the job key `timezone`")
         elif name == "TZ" and options.timezone is None and options.utc and value not in UTC_NAMES:

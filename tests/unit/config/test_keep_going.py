@@ -239,3 +239,11 @@ def test_an_unset_variable_costs_only_its_job_whichever_key_has_it(write, text):
     result = write(a_yaml=text + NEIGHBOUR)
     assert list_names(result) == ["good", "neighbour"]
     assert [fault.variable for fault in result.config.faults] == ["NOPE"]
+
+
+def test_a_broken_job_leaves_the_sections_their_anchors(write):
+    anchors = "x-path: &path /var/lib/state\nx-alert: &alert {report: {shell: {command: tell}}}\n"
+    result = write(own_yaml=f"{anchors}state:\n  path: *path\ndefaults:\n  alert: *alert\n{TYPO}")
+    assert list_names(result) == ["good"]
+    assert result.config.state.section["path"] == "/var/lib/state"
+    assert [list(block) for block in result.reporters] == [["shell"]]

@@ -93,13 +93,43 @@ def test_the_host_is_not_compared_with_a_crontab(validate, monkeypatch):
     assert validate("0 2 * * * root work\n", "--offline", name="crontab")[0] == 1
 
 
-def test_each_skip_is_listed_once_and_counted(tmp_path, capsys):
-    jobs = ", ".join(JOB.replace("name: a", f"name: a{i}") % "user: no-user, timezone: UTC" for i in range(3))
+def test_one_line_sums_up_the_skips(tmp_path, capsys):
+    keys = "user: no-user, timezone: UTC, environment: {A: '${NO_A}', B: {fromEnvVar: NO_B}}"
+    jobs = ", ".join(JOB.replace("name: a", f"name: a{i}") % keys for i in range(3))
     (tmp_path / "c.yaml").write_text(f"jobs: [{jobs}]")
     assert run(["-v", "--offline", "-c", str(tmp_path)]) == 0
-    out, err = capsys.readouterr()
-    assert out == f"{tmp_path}: valid, 3 jobs, 1 check skipped\n"
-    assert err.count("\n") == err.count("skipped the user `no-user` (and in 2 other places)") == 1
+    skipped = "3 checks skipped: the variables NO_A, NO_B; the user `no-user`"
+    assert capsys.readouterr() == (f"{tmp_path}: valid, 3 jobs, {skipped}\n", "")
+
+
+NODES = "notify: {minNodes: 2, report: {shell: {command: tell}}}\nstate: {path: /mnt/state}\n"
+RETRY = "onFailure: {retry: {maximumRetries: 1, initialDelay: 600, maximumDelay: '${NO}'}}"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        NODES + "cluster: {backend: postgres, postgres: {url: '${NO}'}}",
+        NODES + "cluster: {backend: '${NO}'}",
+        "cluster: {backend: postgres, postgres: {url: '${NO}'}}\n" + one("onMissed: run-once"),
+        one("executionTimeout: '${NO}', sla: {maxRuntimeSeconds: 90000}, onLate: {}"),
+        "defaults: {sla: {maxRuntimeSeconds: 90000}, onLate: {}}\n" + one("executionTimeout: '${NO}'"),
+        "sharedDefaults: {captureStdout: '${NO}'}\n" + one("outputAsMessage: true"),
+        one(RETRY),
+        one("environment: {TZ: '${NO}'}"),
+        one("timezone: '${NO}', environment: {CRON_TZ: Asia/Tokyo}"),
+        "jobs: [{name: a, command: x, schedule: '${NO}', atEachStart: true}]",
+    ],
+)
+def test_no_advisory_rests_on_a_skipped_value(validate, text):
+    code, findings = validate(text, "--offline")
+    assert (code, [message for _, message in findings if not message.startswith("skipped ")]) == (0, [])
+
+
+@pytest.mark.parametrize("keys", ["enabled: '${NO}'", "executionTimeout: '${NO}'", "user: '${NO}'", RETRY])
+def test_the_advisories_of_other_keys_stay(validate, keys):
+    _, findings = validate(one(f"{keys}, atEachStart: true"), "--offline")
+    assert ("advisory", "`atEachStart` has no effect without `@reboot`") in findings
 
 
 @pytest.mark.parametrize("options", [[], ["--job-set-id"], ["-v", "--job-set-id"]])

@@ -33,6 +33,11 @@ def test_the_variables_in_a_runners_section_are_masked_by_their_names(section):
     assert open_mask(job).apply("abcdef 1000 None") == "[redacted] 1000 None"
 
 
+def test_a_variable_that_is_written_as_a_secret_is_masked_under_any_name():
+    job = make_job(environment=(("DSN", "sesame"), ("PLACE", "garden")), masked_variables=("DSN",))
+    assert open_mask(job).apply("sesame garden") == "[redacted] garden"
+
+
 def test_a_proxy_variable_is_masked_if_it_has_a_login():
     variables = {"HTTPS_PROXY": "http://ann:hunter22@proxy:3128", "http_proxy": "http://open:3128"}
     text = open_mask(make_job(environment=tuple(variables.items()))).apply(" ".join(variables.values()))
