@@ -136,6 +136,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.alert_grouper.load,
             parts.alert_sender.keeper.edits.load,
             parts.unreported_finder.load,
+            parts.deferred_events.load,
             parts.reboot_jobs.wake,
         ],
         restore_steps=[
@@ -231,6 +232,7 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.alert_sender.keeper.edits.run,
         parts.lost_group_finder.run,
         parts.unreported_finder.run,
+        parts.deferred_events.run,
         parts.excused_miss_watch.run,
         parts.suppressed_copier.run,
         parts.cluster_events.watch_leader,

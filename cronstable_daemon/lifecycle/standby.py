@@ -13,7 +13,9 @@ from cronstable.model.config_faults import BEGINNINGS, ReloadCause
 from cronstable.plugin.contract.host import Standby
 from cronstable.plugin.contract.notifier import HealthChange
 from cronstable.plugin.descriptors import Section
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.reports import ReportSender
+from cronstable_daemon.engine.reporting.rules.outages import CHECK_INTERVAL
 from cronstable_daemon.lifecycle.instance_lock import InstanceLock
 
 POLL_INTERVAL: Final[Seconds] = 0.1
@@ -28,6 +30,7 @@ class StandbyWait:
     _loaded: LoadedConfig
     _lock: InstanceLock
     _reports: ReportSender
+    _mutes: Mutes
     _reporters: Sequence[Section]
     _clock: Clock
     _log: logging.Logger
@@ -64,6 +67,8 @@ class StandbyWait:
         self._is_overdue = True
         detail = f"{BEGINNINGS[ReloadCause.STANDING_BY]}{self._explain()}"
         self._log.warning("%s", detail)
+        while self._mutes.covers_nodes:
+            await self._clock.sleep(CHECK_INTERVAL)
         loaded, now = self._loaded, self._clock.now().wall
         message = HealthChange(
             "reload_failure", loaded.node, now, detail, loaded.hostname, cause=ReloadCause.STANDING_BY

@@ -96,6 +96,16 @@ class SlotView:
 
 
 @dataclass(frozen=True, slots=True)
+class Maintenance:
+    """A maintenance ``window`` that is open between two Unix times. Unless it ``pauses`` its jobs, it only mutes."""
+
+    window: str
+    since: int
+    until: int
+    pauses: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Standby:
     """The wait of a daemon for another that uses its local state store. ``reason`` is None once it takes over."""
 
@@ -213,6 +223,10 @@ class HostSnapshot:
     """The jobs that were imported from each user's own crontab on this machine, by the user's name."""
     standby: Standby | None = None
     """Set while the daemon waits for another that runs its jobs, and until it is ``ready`` after that."""
+    maintenance: Mapping[str, Maintenance] = field(default_factory=lambda: MappingProxyType({}))
+    """The open maintenance window of each job that has one. ``muted`` has its mute, which lasts longer."""
+    nodes_muted_until: float | None = None
+    """The Unix time until which a maintenance window mutes the events of nodes, if one does now."""
 
 
 class Host(Protocol):

@@ -30,7 +30,16 @@ _CONVERTED: Final = (
     "pauses", "pause-set", "paused/", "mutes", "mute-set", "muted/",
     "manifests/", "roster/versions", "roster/node/", MARK_PREFIX,
 )  # fmt: skip
-_OF_THE_STORE: Final = ("roster/", "fleet/", "site", "forgotten", "interrupted", "silent-nodes", "actions/rollbacks")
+_OF_THE_STORE: Final = (
+    "roster/",
+    "fleet/",
+    "site",
+    "forgotten",
+    "interrupted",
+    "silent-nodes",
+    "deferred-events",
+    "actions/rollbacks",
+)
 """What describes a whole store, so that only the first server brings it."""
 _LOGS: Final = ("runs/", "logs/", "reboot/", "actions/", "paused/", "muted/", "roster/clock")
 """The streams in which each record counts. In the others, the newest record decides."""

@@ -22,6 +22,7 @@ from cronstable_daemon.engine.memory.observer import RunObserver
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable_daemon.engine.missed.restart_window import RestartWindow
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.sections import get_sections
 from cronstable_daemon.engine.retry.record_log import get_retry_stream
@@ -46,6 +47,7 @@ class UnstoredRuns(RunObserver):
     _checkpoints: CheckpointStore
     _window: RestartWindow
     _lists: RunLists
+    _mutes: Mutes
     _reports: ReportSender
     _clock: Clock
     _log: logging.Logger
@@ -102,7 +104,8 @@ class UnstoredRuns(RunObserver):
             detail = f"it stops now, and these jobs may run again: {format_names(names, NAMED_RUNS)}"
             self._log.warning("state: the store lacks starts of this daemon; %s", detail)
             now, loaded = self._clock.now().wall, self._loaded
-            self._reports.announce(HealthChange("state_store_failure", loaded.node, now, detail, loaded.hostname))
+            if not self._mutes.covers_nodes:  # By the end of the mute, it is too late to prevent those runs.
+                self._reports.announce(HealthChange("state_store_failure", loaded.node, now, detail, loaded.hostname))
 
     def _may_repeat(self, job: Job, record: RunRecord, lost: Collection[str]) -> bool:
         """Return True if the ``lost`` streams include all that would show the next daemon that the run started."""

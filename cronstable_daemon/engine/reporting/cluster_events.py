@@ -15,6 +15,7 @@ from cronstable.model.cluster_view import SPREAD, ClusterView, PeerStatus
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, QuorumLoss
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable_daemon.engine.state.client import StateClient
@@ -34,6 +35,7 @@ class ClusterEvents:
     _loaded: LoadedConfig
     _cluster: ClusterManager
     _state: StateClient
+    _mutes: Mutes
     _reports: ReportSender
     _host: Host
 
@@ -54,9 +56,9 @@ class ClusterEvents:
         async for event in self._host.events(LeaderChanged, QuorumChanged):
             self._checks = 0
             if isinstance(event, LeaderChanged):
-                self._reports.announce(
-                    LeaderChange(event.node, event.is_leader, event.leader, event.at, event.reason, hostname)
-                )
+                change = LeaderChange(event.node, event.is_leader, event.leader, event.at, event.reason, hostname)
+                if not self._mutes.covers_nodes:
+                    self._reports.announce(change)
             elif isinstance(event, QuorumChanged) and not event.quorate and not self._loaded.stopping:
                 # Leaving the cluster at shutdown is not reported as a loss of quorum.
                 self._note_loss(QuorumLoss(event.node, event.at, self._add_store_risk(event.reason), hostname))
@@ -112,7 +114,7 @@ class ClusterEvents:
 
     @property
     def _min_duration(self) -> Seconds:
-        configured = self._loaded.config.min_problem_duration
+        configured = self._mutes.min_problem_duration
         return max(configured, ROLLOUT_TIME) if self._is_in_rollout else configured
 
     def _check_outage(self, view: ClusterView | None, *, is_sound: bool) -> None:

@@ -176,6 +176,7 @@ class MessageDeliverer:
     _mask: Callable[[Message, str], Awaitable[str]]  # for a notifier's error
     _host: Host
     _observers: Observers
+    _is_held: Callable[[Message], bool]  # The backlog does not try such a message now.
 
     def __attrs_post_init__(self) -> None:
         self._clock = self._host.clock
@@ -330,6 +331,9 @@ class MessageDeliverer:
             target.backlog.remove_oldest(job, self._clock.now().boot)
             self._give_up(target, entry, "it has failed, and another destination has been told")
             return True
+        if self._is_held(entry.message):
+            target.backlog.postpone(job, self._clock.now().boot)
+            return False
         if not entry.is_delivered and await self._reroute(target, entry):
             target.backlog.remove_oldest(job, self._clock.now().boot)
             return True

@@ -25,12 +25,12 @@ from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Mess
 from cronstable.plugin.descriptors import NotifierBackend, Section
 from cronstable.plugin.manager import Provided
 from cronstable_daemon.engine.advisers import Advisers
-from cronstable_daemon.engine.gate.pauses import PauseTracker
 from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.reporting.audiences import Audience
 from cronstable_daemon.engine.reporting.delivery import Chain, MakeNotifier, MessageDeliverer, QueuedMessage
 from cronstable_daemon.engine.reporting.descriptions import name_event, name_page
 from cronstable_daemon.engine.reporting.first_choice import send_to_first
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.rules.pages import OpenPages
 from cronstable_daemon.engine.reporting.sections import SectionParser, get_sections
 
@@ -47,7 +47,7 @@ class ReportSender(RunObserver):
     _host: Host
     _advisers: Advisers
     _observers: Observers
-    _mutes: PauseTracker
+    _mutes: Mutes
 
     def __attrs_post_init__(self) -> None:
         self._clock = self._host.clock
@@ -62,6 +62,7 @@ class ReportSender(RunObserver):
             mask=self._mask,
             host=self._host,
             observers=self._observers,
+            is_held=self._is_held,
         )
         self.pages = OpenPages()
         self.has_late_page: Callable[[Job], bool] = lambda job: False
@@ -148,7 +149,13 @@ class ReportSender(RunObserver):
 
     def is_muted(self, job: str) -> bool:
         """Return True if a mute suppresses the job's messages now. ``job`` may be a former name."""
-        return bool(self._mutes.active) and self._mutes.find(self._loaded.names.get_present(job)) is not None
+        return self._mutes.covers(job)
+
+    def _is_held(self, message: Message) -> bool:
+        """Return True if a maintenance window delays the next try of a message that its receiver did not take."""
+        if not isinstance(message, Report):
+            return self._mutes.covers_nodes
+        return message.event in PROBLEM_EVENTS and all(map(self._mutes.is_in_window, list_jobs(message)))
 
     def list_mutable(self, job: Job, hook: str) -> list[str]:
         """Return the reporters of a hook that a mute suppresses."""

@@ -5,8 +5,8 @@ its rows. Without a shared store, a missing incident proves nothing, because ano
 count only if this daemon has seen the mute end or the edit, or if the failure is in its own store.
 """
 
-import math
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
+from collections.abc import Set as AbstractSet
 from enum import Enum, auto
 from typing import Final
 
@@ -26,11 +26,11 @@ from cronstable.plugin.contract.notifier import Report
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.gate.pauses import PauseTracker
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.reporting.incident_queue import find_only_node
 from cronstable_daemon.engine.reporting.incidents import IncidentStore, is_for_hooks
 from cronstable_daemon.engine.reporting.job_runs import select_runs
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
 from cronstable_daemon.engine.reporting.rules.alerts import is_unreported
 from cronstable_daemon.engine.reporting.rules.unreported import is_news, list_problems, make_hook_row
@@ -64,7 +64,7 @@ class UnreportedFinder:
     _gate: Gate
     _state: StateClient
     _versions: JobVersions
-    _mutes: PauseTracker
+    _mutes: Mutes
     _incidents: IncidentStore
     _alerts: AlertSender
     _reporter: ResultReporter
@@ -78,11 +78,13 @@ class UnreportedFinder:
         self._has_news = False  # A follower keeps its requests for a takeover, and does not go through them till then.
         self._is_settled = False
         self._has_alert: dict[str, bool] = {}
-        self._muted: Collection[str] = ()
+        self._muted: AbstractSet[str] = frozenset()
         self._mutes.watch(self._woken.set)
 
     def load(self) -> None:
-        """Note the jobs whose alert may have been turned on."""
+        """Note the jobs whose alert may have been turned on, and look for a window that the edit has ended."""
+        if self._muted:
+            self._woken.set()
         before = self._has_alert
         self._has_alert = {
             name: get_alert_policy(job.options) is not None for name, job in self._gate.configured.items()
@@ -119,8 +121,9 @@ class UnreportedFinder:
 
     def _compute_delay(self) -> Seconds:
         now = self._host.clock.now()
-        ends = (self._mutes.active[name].until for name in self._muted if name in self._mutes.active)
-        return min(min(ends, default=math.inf) - now.wall, time_until_next_tick(CHECK_INTERVAL, now))
+        if not self._mutes.in_force.keys() >= self._muted:
+            return 0.0  # That mute has ended during the check.
+        return min(self._mutes.find_next_change() - now.wall, time_until_next_tick(CHECK_INTERVAL, now))
 
     def _note_ended_mutes(self) -> None:
         before = self._muted
@@ -149,7 +152,7 @@ class UnreportedFinder:
         open_alerts = self._list_open_alerts()
         for name in dict.fromkeys([*self._list_unreported(), *self._requests]):
             job = self._gate.configured.get(name)
-            if job is None or self._mutes.find(name) is not None:
+            if job is None or self._mutes.covers(name):
                 self._requests.pop(name, None)
             elif not self._state.shared or self._is_owner(job, snapshot):
                 self._tell(job, judge.judge(job), snapshot, has_incident=name in open_alerts)
@@ -158,10 +161,10 @@ class UnreportedFinder:
         """Return the jobs whose known incidents have something to tell."""
         found = []
         for name, incident in self._incidents.known.items():
-            if self._mutes.find(incident.job) is not None:
+            if self._mutes.covers(incident.job):
                 continue
             if incident.suppressed or (
-                not is_for_hooks(name) and is_unreported(incident, self._find_mute_end(incident.job))
+                not is_for_hooks(name) and is_unreported(incident, self._mutes.find_last_end(incident.job))
             ):
                 found.append(incident.job)
         return found
@@ -179,13 +182,6 @@ class UnreportedFinder:
                 found.add(owner)
         return found
 
-    def _find_mute_end(self, job: str) -> float:
-        """Return the wall time at which the last mute of a job that is not muted has ended, or 0."""
-        if not (ends := [each.until for each in self._mutes.list_intervals(job)]):
-            return 0.0
-        now = self._host.clock.now().wall
-        return max((end for end in ends if end <= now), default=0.0)
-
     def _is_owner(self, job: Job, snapshot: HostSnapshot) -> bool:
         """Return True if this node answers for the job. A paused job has an owner too."""
         if job.name in self._gate.elsewhere:
@@ -201,7 +197,7 @@ class UnreportedFinder:
         reports_here = job.options.enabled and self._reports_here(job, problem, snapshot)
         if reports_here and (has_incident or self._may_be_unreported(job, health, problem, request, snapshot)):
             opener = None if has_incident else problem
-            self._alerts.send_if_unreported(job, opener, unmuted_at=self._find_mute_end(job.name))
+            self._alerts.send_if_unreported(job, opener, unmuted_at=self._mutes.find_last_end(job.name))
         if problem is None and job.name in snapshot.unread_jobs:
             # The unread rows may have work to repair. With a store on each node, they stay unread while a node is down.
             self._has_news = True
@@ -234,7 +230,7 @@ class UnreportedFinder:
         return request.event is _Event.UNMUTED and self._was_muted(job, row)
 
     def _was_muted(self, job: Job, row: RunRecord) -> bool:
-        return any(each.covers(row.finished_at) for each in self._mutes.list_intervals(job.name))
+        return self._mutes.has_covered(job.name, row.finished_at)
 
     def _reports_here(self, job: Job, problem: RunRecord | None, snapshot: HostSnapshot) -> bool:
         """Return True unless another node's own store has the incident. The owner reports for a node that is down."""

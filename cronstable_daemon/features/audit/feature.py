@@ -95,7 +95,7 @@ class AuditFeature(Feature):
             replica=view.replica,
             missed=core.missed_runs,
             log_gap_detector=core.log_gap_detector,
-            reports=core.report_sender,
+            events=core.deferred_events,
             background=core.background_tasks,
             clock=core.clock,
             log=core.log,

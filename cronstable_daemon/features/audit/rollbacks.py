@@ -20,7 +20,7 @@ from cronstable_daemon.engine.missed.log_gaps.detector import LogGapDetector
 from cronstable_daemon.engine.missed.missed import MissedRuns
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
 from cronstable_daemon.engine.recorder import RunRecorder
-from cronstable_daemon.engine.reporting.reports import ReportSender
+from cronstable_daemon.engine.reporting.deferred_events import DeferredEvents
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.engine.state.history import RunHistory
 from cronstable_daemon.engine.state.job_versions import JobVersions
@@ -57,7 +57,7 @@ class RollbackHandler(RunObserver, ReplicaObserver):
     _replica: Replica
     _missed: MissedRuns
     _log_gap_detector: LogGapDetector
-    _reports: ReportSender
+    _events: DeferredEvents
     _background: BackgroundTasks
     _clock: Clock
     _log: logging.Logger
@@ -80,7 +80,7 @@ class RollbackHandler(RunObserver, ReplicaObserver):
         loaded = self._loaded
         self._log.warning("cluster: %s", text)
         message = HealthChange("store_rollback", loaded.node, self._clock.now().wall, text, loaded.hostname)
-        self._reports.announce(message)
+        self._events.announce(message)
         if self._state.shared:
             self._corrections += 1
             self._background.start(partial(self._correct, after, until))

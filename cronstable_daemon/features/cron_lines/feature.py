@@ -30,6 +30,7 @@ class CronLinesFeature(Feature):
             machine=machine,
             loaded=core.loaded_config,
             state=core.state_client,
+            mutes=core.mutes,
             reports=core.report_sender,
             threads=deps.seams.threads,
             clock=core.clock,

@@ -14,6 +14,7 @@ from cronstable.model.job import Job, Json
 from cronstable.plugin.contract.notifier import HealthChange
 from cronstable.plugin.contract.system import Threads
 from cronstable.system.wakeup import EventWakeup
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.sections import get_sections, identify_section
 from cronstable_daemon.engine.state.client import StateClient, Stored, Unavailable
@@ -40,6 +41,7 @@ class CrontabWatch:
     _machine: Machine
     _loaded: LoadedConfig
     _state: StateClient
+    _mutes: Mutes
     _reports: ReportSender
     _threads: Threads
     _clock: Clock
@@ -146,7 +148,7 @@ class CrontabWatch:
     def _has_lasted(self, finding: Duplicate | Change) -> bool:
         since = self._found_since[finding.crontab, finding.key]
         least = SWITCH_TIME if isinstance(finding, Duplicate) else EDIT_TIME
-        return self._clock.now().boot >= since + max(least, self._loaded.config.min_problem_duration)
+        return self._clock.now().boot >= since + max(least, self._mutes.min_problem_duration)
 
     async def _sync_notices(self) -> None:
         """Take over the notices of the previous daemon, and store each change. A failure is tried at the next check."""

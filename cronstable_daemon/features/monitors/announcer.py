@@ -11,6 +11,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, time_until_next_tick
 from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
 from cronstable.system.wakeup import EventWakeup
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.rules.outages import CHECK_INTERVAL
 from cronstable_daemon.engine.state.client import StateClient, Stored, Unavailable
@@ -60,6 +61,7 @@ class ProblemAnnouncer:
     _cluster: ClusterManager
     _state: StateClient
     _statuses: StatusExchange
+    _mutes: Mutes
     _reports: ReportSender
     _sender: Sender
     _clock: Clock
@@ -67,6 +69,7 @@ class ProblemAnnouncer:
     def __attrs_post_init__(self) -> None:
         self._notice = Notice()
         self._stored: Notice | None = None
+        self._has_muted_cause = False  # A watch names a new cause only once.
         self._config_loaded = EventWakeup()
 
     def load(self) -> None:
@@ -108,11 +111,15 @@ class ProblemAnnouncer:
                 self._notice = max(self._notice, notice)
                 if other.node < self._loaded.node:
                     is_sender = False
+        is_muted = self._mutes.covers_nodes
+        has_new_cause = verdict.has_new_cause or self._has_muted_cause
+        self._has_muted_cause = has_new_cause and is_muted
+        is_news = has_new_cause or not self._notice.is_open
         if is_sender:
             problem_event, end_event = watch.events
             if self._notice.is_open and verdict.is_over:
                 self._send(end_event, self._notice.node, "", is_open=False)
-            elif verdict.problem is not None and (verdict.has_new_cause or not self._notice.is_open):
+            elif verdict.problem is not None and is_news and not is_muted:
                 node = _NO_MESSAGE if verdict.is_told else verdict.problem.node
                 self._send(problem_event, node, verdict.problem.detail, is_open=True, cause=verdict.problem.cause)
         self._statuses.share_notice(watch.topic, self._notice, verdict.symptom, verdict.cause)

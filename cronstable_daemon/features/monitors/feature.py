@@ -74,6 +74,7 @@ class MonitorsFeature(Feature):
             loaded=core.loaded_config,
             gate=core.gate,
             pauses=core.pause_tracker,
+            mutes=core.mutes,
             cluster=core.cluster_manager,
             state=core.state_client,
             cluster_runs=view.shared_runs,
@@ -89,6 +90,7 @@ class MonitorsFeature(Feature):
             cluster_runs=view.shared_runs,
             has_left=view.replica.has_left,
             statuses=view.status_exchange,
+            mutes=core.mutes,
             reports=core.report_sender,
             clock=core.clock,
         )
@@ -115,6 +117,7 @@ class MonitorsFeature(Feature):
                 cluster=core.cluster_manager,
                 state=core.state_client,
                 statuses=view.status_exchange,
+                mutes=core.mutes,
                 reports=core.report_sender,
                 sender=sender,
                 clock=core.clock,
@@ -135,6 +138,7 @@ class MonitorsFeature(Feature):
             state=core.state_client,
             manifests=core.manifest_writer,
             cluster_events=core.cluster_events,
+            mutes=core.mutes,
             reports=core.report_sender,
             clock=core.clock,
         )

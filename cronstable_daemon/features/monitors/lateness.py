@@ -35,7 +35,7 @@ from cronstable_daemon.features.monitors.rules.lateness import (
     read_limits,
     select_told,
 )
-from cronstable_daemon.features.monitors.rules.sla_times import count_paused, find_success_row
+from cronstable_daemon.features.monitors.rules.sla_times import add_windows, count_paused, find_success_row
 from cronstable_daemon.features.monitors.sla_facts import SlaFactReader
 
 CHECK_OFFSET: Seconds = 0.5
@@ -84,7 +84,9 @@ class LatenessWatch(RunObserver):
         is_catch_up = key.trigger is Trigger.CATCHUP and key.started_by is None and not key.attempt
         is_first_run = is_catch_up or key.trigger is Trigger.SCHEDULE
         if is_first_run and key.scheduled_at is not None and "sla" in job.options.raw:
-            paused = count_paused(self._pauses.list_intervals(job.name), key.scheduled_at, run.started_at)
+            windows = (self._loaded.find_job(job.name) or job).windows
+            stops = add_windows(self._pauses.list_intervals(job.name), windows, key.scheduled_at, run.started_at)
+            paused = count_paused(stops, key.scheduled_at, run.started_at)
             self._record_span(job, Check.LATE_START, key.scheduled_at, run.started_at - key.scheduled_at - paused)
 
     def on_stuck(self, job: Job, run: LiveRun) -> None:

@@ -20,6 +20,7 @@ from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.gate.pauses import PauseTracker
 from cronstable_daemon.engine.reporting.alerts import AlertSender
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.state.client import StateClient
 
 type NextTimes = Mapping[str, EpochSeconds | None]
@@ -36,6 +37,7 @@ class PinnedJobs:
     _loaded: LoadedConfig
     _gate: Gate
     _pauses: PauseTracker
+    _mutes: Mutes
     _cluster: ClusterManager
     _state: StateClient
     _cluster_runs: ClusterRuns
@@ -91,6 +93,8 @@ class PinnedJobs:
         at = job.schedule.next_after(self._checked[job.name])
         if at is None or at > until:
             return
+        if self._mutes.is_in_window(job.name):
+            return  # The job's node may still return, and start this time after the window.
         await self._cluster_runs.refresh()
         members = [each for each in self._cluster_runs.list_members() if job.options.runs_on(each.name)]
         contact = int(max((each.last_contact or 0 for each in members), default=0))

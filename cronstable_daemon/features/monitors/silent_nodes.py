@@ -17,6 +17,7 @@ from cronstable.model.cluster_runs import Member
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
 from cronstable.system.wakeup import EventWakeup
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable_daemon.engine.state.client import StateClient, Stored, Unavailable
@@ -58,6 +59,7 @@ class SilentNodes:
     _cluster_runs: ClusterRuns
     _has_left: Callable[[str], bool]
     _statuses: StatusExchange
+    _mutes: Mutes
     _reports: ReportSender
     _clock: Clock
 
@@ -144,7 +146,7 @@ class SilentNodes:
         if any(each.status == "silent" for each in self._cluster_runs.list_members()):
             await self._cluster_runs.refresh()
         members = self._find_members()
-        min_duration = self._loaded.config.min_problem_duration
+        min_duration = self._mutes.min_problem_duration
         self._outages = defaultdict(Outage, {name: self._outages[name] for name in members})
         silent = []
         back = []

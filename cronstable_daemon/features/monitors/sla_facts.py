@@ -16,7 +16,7 @@ from cronstable_daemon.features.monitors.rules.lateness import SlaFacts
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class SlaFactReader:
-    """Combines a job's runs with its versions and pauses."""
+    """Combines a job's runs with its versions, pauses and maintenance windows."""
 
     _loaded: LoadedConfig
     _state: StateClient
@@ -50,12 +50,14 @@ class SlaFactReader:
         success = self._limit(max(floor, runs.last_success or added_at, sla_times.find_last_in_cron(runs)), now)
         owed_after = max(floor, added_at, sla_times.find_schedule_start(versions), sla_times.find_last_start(runs))
         due = sla_times.find_due(job.schedule, pauses, self._limit(owed_after, now), now)
+        # The times of a window are still owed, unlike those of a pause. So it only stops the count.
+        stops = sla_times.add_windows(pauses, job.windows, min(success, due or now), now)
         return SlaFacts(
             now=now,
             due=due,
-            paused_since_due=0.0 if due is None else sla_times.count_paused(pauses, due, now),
+            paused_since_due=0.0 if due is None else sla_times.count_paused(stops, due, now),
             oldest_start=min((run.started_at for _, run in runs.running), default=None),
-            success_since=success + sla_times.count_idle(job.schedule, pauses, success, now),
+            success_since=success + sla_times.count_idle(job.schedule, stops, success, now),
         )
 
     def _is_per_node(self, job: Job) -> bool:

@@ -9,6 +9,7 @@ from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.reporting.cluster_events import ClusterEvents
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable_daemon.engine.state.client import StateClient
@@ -28,6 +29,7 @@ class StoreEvents:
     _state: StateClient
     _manifests: ManifestWriter
     _cluster_events: ClusterEvents
+    _mutes: Mutes
     _reports: ReportSender
     _clock: Clock
 
@@ -53,6 +55,8 @@ class StoreEvents:
             min_duration = self._loaded.config.min_problem_duration
             if outage.check(now.boot, is_failing=error is not None, min_duration=min_duration):
                 began = now.boot
+            if self._mutes.covers_nodes:
+                began = now.boot  # After the mute, `quorum_loss` gets the first turn again.
             is_news = error is not None and not self._is_covered(now.boot - began)
             if outage.is_open != is_announced and (is_announced or is_news):
                 is_announced = outage.is_open
@@ -66,8 +70,10 @@ class StoreEvents:
     def _is_covered(self, failing_for: Seconds) -> bool:
         """Return True while a failing state store needs no message, because ``quorum_loss`` tells of that outage.
 
-        One database often holds both the lease and the state.
+        One database often holds both the lease and the state. A mute covers the failure too.
         """
+        if self._mutes.covers_nodes:
+            return True
         is_told = self._clock.now().boot < self._cluster_events.lost_at + STORE_RETURN_TIME
         may_be_told = self._cluster_events.is_failing and failing_for < MAX_DELAY
         return self._reports.is_selected("quorum_loss") and (is_told or may_be_told)

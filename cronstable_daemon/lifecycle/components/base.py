@@ -24,6 +24,7 @@ from cronstable_daemon.engine.memory.recent_output import RecentOutput
 from cronstable_daemon.engine.memory.recent_runs import RecentRuns
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.reporting.metrics import MetricsCollector
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.outbox import Outbox
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
 from cronstable_daemon.engine.schedule.boot_markers import BootMarkers
@@ -152,6 +153,7 @@ def _build_pauses(parts: Components) -> None:
     """Build the pauses, the mutes, and what keeps them in the node's copy."""
     parts.pause_tracker = _make_tracker(parts, PAUSES)
     parts.mute_tracker = _make_tracker(parts, MUTES)
+    parts.mutes = Mutes(given=parts.mute_tracker, loaded=parts.loaded_config, clock=parts.clock)
     parts.pause_copier = PauseCopier(
         copy=parts.node_copy,
         pauses=parts.pause_tracker,

@@ -63,10 +63,12 @@ from cronstable_daemon.engine.recovery.run_list_watch import RunListWatch
 from cronstable_daemon.engine.recovery.survivors import ProcessAdopter
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.reporting.cluster_events import ClusterEvents
+from cronstable_daemon.engine.reporting.deferred_events import DeferredEvents
 from cronstable_daemon.engine.reporting.excused_misses import ExcusedMissWatch
 from cronstable_daemon.engine.reporting.groups import AlertGrouper
 from cronstable_daemon.engine.reporting.lost_groups import LostGroupFinder
 from cronstable_daemon.engine.reporting.metrics import MetricsCollector
+from cronstable_daemon.engine.reporting.mutes import Mutes
 from cronstable_daemon.engine.reporting.outbox import Outbox
 from cronstable_daemon.engine.reporting.reports import ReportSender
 from cronstable_daemon.engine.reporting.result_reporter import ResultReporter
@@ -158,6 +160,7 @@ class Components:
     run_history: RunHistory
     pause_tracker: PauseTracker
     mute_tracker: PauseTracker
+    mutes: Mutes
     pause_copier: PauseCopier
     archive: Archive
     daemon_id: DaemonId
@@ -187,6 +190,7 @@ class Components:
     secret_reader: SecretReader
     report_sender: ReportSender
     cluster_events: ClusterEvents
+    deferred_events: DeferredEvents
     alert_grouper: AlertGrouper
     alert_sender: AlertSender
     lost_group_finder: LostGroupFinder

@@ -313,6 +313,7 @@ def build_log_gaps(parts: Components) -> None:
         log=parts.log,
     )
     parts.unstored_runs = UnstoredRuns(
+        mutes=parts.mutes,
         loaded=parts.loaded_config,
         state=parts.state_client,
         claims=parts.claim_log_client,

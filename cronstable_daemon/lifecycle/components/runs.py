@@ -17,6 +17,7 @@ from cronstable_daemon.engine.recovery.manual_runs import ManualRuns
 from cronstable_daemon.engine.recovery.survivors import ProcessAdopter
 from cronstable_daemon.engine.reporting.alerts import AlertSender
 from cronstable_daemon.engine.reporting.cluster_events import ClusterEvents
+from cronstable_daemon.engine.reporting.deferred_events import DeferredEvents
 from cronstable_daemon.engine.reporting.excused_misses import ExcusedMissWatch
 from cronstable_daemon.engine.reporting.groups import AlertGrouper
 from cronstable_daemon.engine.reporting.incidents import IncidentStore
@@ -88,14 +89,22 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         mask=parts.secret_reader.mask_answer,
         host=parts.daemon_host,
         observers=parts.observers,
-        mutes=parts.mute_tracker,
+        mutes=parts.mutes,
     )
     parts.cluster_events = ClusterEvents(
         loaded=parts.loaded_config,
         cluster=parts.cluster_manager,
         state=parts.state_client,
+        mutes=parts.mutes,
         reports=parts.report_sender,
         host=parts.daemon_host,
+    )
+    parts.deferred_events = DeferredEvents(
+        loaded=parts.loaded_config,
+        state=parts.state_client,
+        mutes=parts.mutes,
+        reports=parts.report_sender,
+        clock=parts.clock,
     )
     incidents = IncidentStore(state=parts.state_client, clock=parts.clock)
     parts.alert_grouper = AlertGrouper(
@@ -143,7 +152,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         gate=parts.gate,
         state=parts.state_client,
         versions=parts.job_versions,
-        mutes=parts.mute_tracker,
+        mutes=parts.mutes,
         incidents=incidents,
         alerts=parts.alert_sender,
         reporter=parts.result_reporter,

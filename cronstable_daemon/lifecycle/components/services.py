@@ -34,6 +34,7 @@ def build_succession(parts: Components, first: LoadResult, deps: Dependencies) -
         loaded=parts.loaded_config,
         lock=deps.instance_lock,
         reports=parts.report_sender,
+        mutes=parts.mutes,
         reporters=first.reporters,
         clock=parts.clock,
         log=parts.log,

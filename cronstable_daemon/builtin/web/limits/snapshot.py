@@ -12,12 +12,13 @@ from cronstable_daemon.builtin.web.limits.services import LimitedActions, Limite
 PASSED: Final = (
     *("version", "node_name", "at", "started_at", "job_set_id", "ready", "stopping", "drained", "min_nodes"),
     *("cluster_configured", "election_configured", "cluster", "cluster_error", "blocked", "clock_ahead"),
+    "nodes_muted_until",
     *("resources", "pools", "run_logs"),
 )
 """The fields that tell of no job. The last three are only looked up, by a run, a pool or a job that the token has."""
 BY_JOB: Final = (
     *("live", "next_fires", "history", "last_runs", "days", "retries", "late", "slots", "waiting"),
-    *("undone", "blocked_jobs", "alerts", "stopped_jobs", "muted"),
+    *("undone", "blocked_jobs", "alerts", "stopped_jobs", "muted", "maintenance"),
 )
 JOB_SETS: Final = ("reboot_pending", "reboot_ran", "queued", "unread_jobs")
 

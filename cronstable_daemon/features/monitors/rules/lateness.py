@@ -41,7 +41,7 @@ class SlaFacts(Struct, frozen=True):
 
     ``due``: the oldest scheduled time without a run. ``oldest_start``: the start of the oldest active run.
     ``success_since``: the time of the last success, or else when the job was added. It is moved on by the time that
-    pauses and calendars have excluded since.
+    pauses, maintenance windows and calendars have excluded since.
     ``last_duration``: the duration of the last successful run.
     ``late_start``, ``long_run``: the largest start delay and run duration since the previous poll.
     """

@@ -8,6 +8,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import IN_CRON, Reason
+from cronstable.model.maintenance import WindowSet
 from cronstable.model.runs import Outcome, RunRecord, is_skipped_start
 from cronstable_daemon.engine.gate.rules.pauses import PauseInterval
 from cronstable_daemon.engine.state.rules.versions import JobVersion
@@ -29,6 +30,23 @@ def count_excluded(schedule: Schedule, since: EpochSeconds, until: EpochSeconds)
         since = max(start + 1, since + 1, *range_ends)  # Each round advances, whatever the calendars answer.
         total += min(since, until) - start
     return total
+
+
+def add_windows(
+    pauses: Sequence[PauseInterval], windows: WindowSet, since: float, until: float
+) -> Sequence[PauseInterval]:
+    """Return the pauses and the maintenance windows between two times. Those that overlap are joined."""
+    spans = windows.list_spans(since, until) if windows else ()
+    if not spans:
+        return pauses
+    both = [*pauses, *(PauseInterval(each.start, each.end) for each in spans)]
+    joined: list[PauseInterval] = []
+    for each in sorted(both, key=lambda each: each.since):
+        if joined and each.since <= joined[-1].until:
+            joined[-1] = PauseInterval(joined[-1].since, max(joined[-1].until, each.until))
+        else:
+            joined.append(each)
+    return joined
 
 
 def count_paused(pauses: Iterable[PauseInterval], since: float, until: float) -> Seconds:

@@ -45,6 +45,9 @@ from cronstable_daemon.engine.reporting.sections import SectionParser
 from tests.masks import make_secrets
 
 NOTHING_UNDONE = SimpleNamespace(undone=SimpleNamespace(list_for_alert=lambda job: ()))
+NO_MUTES = SimpleNamespace(
+    covers=lambda job: False, is_in_window=lambda job: False, covers_nodes=False, min_problem_duration=0
+)
 INFO = PluginInfo(name="post", distribution="acme-post", version="1.0", module="m", builtin=False)
 
 
@@ -54,7 +57,6 @@ def configure(notify: Json) -> SimpleNamespace:
         cluster=None,
         name_node=lambda hostname: hostname,
         rules=NO_RULES,
-        min_problem_duration=0,
         sections={} if notify is None else {"notify": notify},
     )
 
@@ -143,14 +145,19 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
             mask=make_secrets(host.clock, host.threads).mask_answer,
             host=host,
             observers=Observers(host.log),
-            mutes=Mock(active={}),
+            mutes=NO_MUTES,
         )
         created = World(host, bus, loaded, reports)
         async with tasks:
             host.events = bus.subscribe
             tasks.start_soon(
                 ClusterEvents(
-                    loaded=loaded, cluster=None, state=Mock(status=lambda: None), reports=reports, host=host
+                    loaded=loaded,
+                    cluster=None,
+                    state=Mock(status=lambda: None),
+                    mutes=NO_MUTES,
+                    reports=reports,
+                    host=host,
                 ).run
             )
             await anyio.lowlevel.checkpoint()
@@ -317,7 +324,7 @@ def test_a_notifier_can_set_its_own_timeout() -> None:
             mask=make_secrets(host.clock, host.threads).mask_answer,
             host=host,
             observers=Observers(host.log),
-            mutes=Mock(active={}),
+            mutes=NO_MUTES,
         )
         async with tasks:
             reports.on_report(Report("onLate", job(onLate=to("x")), record()))
@@ -349,7 +356,7 @@ def test_an_exception_in_longest_send_loses_only_that_message() -> None:
             mask=make_secrets(host.clock, host.threads).mask_answer,
             host=host,
             observers=Observers(host.log),
-            mutes=Mock(active={}),
+            mutes=NO_MUTES,
         )
         async with tasks:
             reports.on_report(Report("onLate", job(onLate=to("x")), record()))
