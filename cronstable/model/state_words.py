@@ -79,6 +79,8 @@ def name_record(row: RunRecord) -> str:
     """Return the word that people see for a history row."""
     if row.outcome is Outcome.SKIPPED:
         return name_skip(row.skip_reason, row.skip_detail, row.skip_cause)
+    if row.kind is RowKind.INTERRUPTED:
+        return State.INTERRUPTED  # Its outcome is `cancelled` if its node has ended it.
     return _OUTCOME_STATES[row.outcome]
 
 

@@ -58,7 +58,7 @@ def troubled(daemons, tmp_path_factory):
 
 def test_urgent_jobs_come_first_with_their_reasons_in_words(troubled, open_page):
     page = open_page(troubled.url)
-    words = ["could not start", "exit 3", "killed after 100 ms", "wrote to stderr", "usually", "no success within 1 s"]
+    words = ["could not start", "exit 3", "timed out after 0.1 s", "wrote to stderr", "usually", "no success within 1 s"]
     expect(page.locator(".rows .c-last")).to_contain_text([*words, "ok in"])
     expect(row(page, "c-slow").locator(".tag")).to_have_text("slow")
     expect(row(page, "b-late").locator(".chip, .tag")).to_have_text(["ok", "late"])

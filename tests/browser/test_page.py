@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from playwright.sync_api import expect
 
-from cronstable.model.decision import REASON_KINDS, STUCK, is_missed
+from cronstable.model.decision import REASON_KINDS, STUCK
 from cronstable.model.state_words import name_json_row
 from tests.browser.checks import CHECKS, CLUSTER, FLEET, LAST, NODE, PEER, RUN, injected
 from tests.browser.conftest import HOSTILE, confirm
@@ -413,19 +413,10 @@ def test_the_header_has_no_word_for_a_usual_role(node: Any, open_page: Any, mock
     expect(page.locator("#lead")).to_be_hidden()
 
 
-def test_the_page_names_each_row_as_the_commands_do(node: Any, open_page: Any) -> None:
-    rows = [{"outcome": outcome} for outcome in ("success", "failure", "cancelled", "unknown")]
-    rows += [{"outcome": "skipped", "skip_reason": reason, "missed": is_missed(reason)} for reason in SKIP_REASONS]
-    for detail in (
-        "a failed",
-        "a was skipped; b is paused",
-        "a has no result",
-        "a is disabled and b failed",
-        "pool db is full",
-    ):
-        rows.append({"outcome": "skipped", "skip_reason": "not-admitted", "skip_detail": detail})
-        rows += [rows[-1] | {"skip_cause": cause} for cause in ("parent-not-ok", "parent-succeeded")]
-    script = "async (rows) => rows.map((await import('./ui/format.js')).getRunState)"
+def test_the_page_prints_the_nodes_word_or_else_the_outcome(node: Any, open_page: Any) -> None:
+    rows = [{"outcome": outcome} for outcome in ("success", "failure", "cancelled", "unknown", "skipped")]
+    rows += [{"outcome": "skipped", "missed": True}, {"outcome": "skipped", "missed": True, "word": "of a newer node"}]
+    script = "async (rows) => rows.map((await import('./ui/format.js')).getWord)"
     words = open_page(node.url).evaluate(script, rows)
     assert list(zip(rows, words, strict=True)) == [(row, name_json_row(row)) for row in rows]
 

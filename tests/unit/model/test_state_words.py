@@ -10,6 +10,7 @@ from cronstable.model.decision import REASON_KINDS, ReasonKind
 from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import RunKey
 from cronstable.model.state_words import State, name_json_row, name_record, name_state
+from tests.row_words import add_words
 
 REPO = Path(__file__).parents[3]
 
@@ -26,7 +27,6 @@ def skip(reason, detail=None):
         ({"outcome": "unknown"}, "interrupted"),
         ({"outcome": "cancelled", "fail_reason": "interrupted: the daemon stopped"}, "interrupted"),
         ({"outcome": "cancelled", "fail_reason": "replaced"}, "cancelled"),
-        ({"outcome": "running"}, "running"),
         (skip("downtime"), "missed"),
         (skip("fate-unknown"), "may have run"),
         (skip("no-quorum"), "may have run"),
@@ -42,6 +42,20 @@ def skip(reason, detail=None):
     ],
 )
 def test_a_row_has_one_word(row, word):
+    assert name_json_row(add_words(row)) == word
+
+
+@pytest.mark.parametrize(
+    ("row", "word"),
+    [
+        ({"outcome": "skipped", "word": "of a newer node"}, "of a newer node"),
+        ({"outcome": "failure"}, "failed"),
+        ({"outcome": "running"}, "running"),
+        (skip("dismissed"), "skipped"),
+        (skip("downtime") | {"missed": True}, "missed"),
+    ],
+)
+def test_a_command_prints_the_nodes_word_or_else_the_outcome(row, word):
     assert name_json_row(row) == word
 
 

@@ -43,7 +43,7 @@ def describe_run(record: RunRecord) -> RunResultJson:
     """Return the JSON object for a finished run or a skip."""
     run: RunResultJson = {
         "outcome": record.outcome.value,
-        **_explain(record),
+        **explain_row(record),
         "exit_code": record.exit_code,
         "started_at": format_time(record.started_at),
         "finished_at": format_time(record.finished_at),
@@ -72,7 +72,7 @@ def describe_run(record: RunRecord) -> RunResultJson:
     return run
 
 
-def _explain(record: RunRecord) -> ExplanationJson:
+def explain_row(record: RunRecord) -> ExplanationJson:
     """Return a row's word, and the explanations that say more than that word."""
     word = name_record(record)
     fields: ExplanationJson = {"word": word}

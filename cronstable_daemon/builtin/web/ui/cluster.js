@@ -14,7 +14,7 @@ import {
   updateTree,
 } from "./dom.js";
 import { FleetTable } from "./fleet.js";
-import { capitalize, formatAge, formatSpan, getRunState, now, renderTime } from "./format.js";
+import { capitalize, formatAge, formatSpan, getWord, now, renderTime } from "./format.js";
 
 const PEER_STATUSES = {
   self: ["ok", "good", "this node"],
@@ -169,9 +169,9 @@ function renderClaims({ claims, node_name: node }) {
 
 /** List the changes of leadership, and the occurrences that were started late or skipped during a handover. */
 function renderHistory({ transitions, handover, reasons }) {
-  const explain = ({ reason, node, count, missed }) => {
+  const explain = ({ reason, node, count, missed, word }) => {
     if (reason === "catch-up") return `started late on ${node}`;
-    const state = getRunState({ outcome: "skipped", skip_reason: reason, missed });
+    const state = getWord({ word, outcome: "skipped", missed });
     return `${count > 1 ? `${count} occurrences ` : ""}${state}: ${reasons?.[reason] ?? reason}`;
   };
   const renderChange = ({ at, text }) => [renderTime(at), ` ${text}`];

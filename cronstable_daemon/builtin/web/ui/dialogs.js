@@ -3,7 +3,7 @@
 import { renderNodeLink } from "./address.js";
 import { holdClicks } from "./clicks.js";
 import { h, renderButton, renderHint, renderMessage, setChildren } from "./dom.js";
-import { capitalize, formatCount, formatTime, getRunState, isInterrupted, renderDue, renderTime } from "./format.js";
+import { capitalize, formatCount, formatTime, getWord, renderDue, renderTime } from "./format.js";
 import { listRunningNodes } from "./health.js";
 import { describePause } from "./job/about.js";
 
@@ -93,7 +93,7 @@ function createReasonField() {
  * `earlier` is the run to repeat. Its `scheduled_at` is kept, and its parameters fill the form.
  * `undone` is a series whose rerun is offered first, or null. */
 export function askRun(job, node, earlier, undone, send) {
-  const mustForce = isInterrupted(earlier);
+  const mustForce = earlier.outcome === "unknown";
   const [scheduledAt, given] = [earlier.scheduled_at, earlier.param_values ?? earlier.params];
   const fields = (job.params ?? []).map((param, index) => createField(param, given?.[param.name], index));
   const filled = () => fields.filter(({ input }) => input.type !== "password" || input.value);
@@ -180,7 +180,7 @@ export function askAnyway(title, refusal) {
  * With `repeats`, the first has or may have succeeded. */
 export function askRerun(name, { node, occurrences, spared = [], warning, repeats: mustForce }, jobs, send) {
   const [first, ...later] = occurrences;
-  const nameStatus = (outcome) => (outcome === "pending" ? "waiting" : getRunState({ outcome }));
+  const nameStatus = (outcome) => (outcome === "pending" ? "waiting" : getWord({ outcome }));
   const describe = ({ job, scheduled_at: at, status, detail, text }) => [
     `${job} for `,
     renderDue(at, jobs.get(job)?.timezone),

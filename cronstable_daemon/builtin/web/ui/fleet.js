@@ -2,7 +2,7 @@
 
 import { parseAddress } from "./address.js";
 import { h, renderDim, renderHidden, renderHint, renderIcon, renderJobLink, setChildren } from "./dom.js";
-import { compareNames, formatAge, formatDuration, formatExit, formatSpan, formatTime, getRunState } from "./format.js";
+import { compareNames, formatAge, formatDuration, formatSpan, formatTime, getWord } from "./format.js";
 import { VirtualList } from "./rows.js";
 import { renderChip } from "./table.js";
 
@@ -155,11 +155,12 @@ function renderCell(node, status, isOwner) {
 function getSharedState({ running, enabled, last }) {
   if (running) return "running";
   if (enabled === false) return "disabled";
-  return last ? getRunState(last) : "no run yet";
+  return last ? getWord(last) : "no run yet";
 }
 
 function describeLastRun({ last, scheduled_in: wait }) {
   if (!last) return null;
-  const facts = [formatTime(last.finished_at), formatExit(last), formatDuration(last.duration)].join(", ");
+  const end = last.exit_code > 0 ? `${getWord(last)} (exit ${last.exit_code})` : getWord(last);
+  const facts = [formatTime(last.finished_at), end, formatDuration(last.duration)].join(", ");
   return typeof wait === "number" ? `${facts}\nnext in ${formatSpan(wait)}` : facts;
 }

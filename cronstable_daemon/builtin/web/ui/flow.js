@@ -1,7 +1,7 @@
 // What admission rules do: waiting attempts, the use of pools, and a job's parents and children.
 
 import { h, renderButton, renderDim, renderHidden, renderHint, renderIcon, renderLink } from "./dom.js";
-import { compareNames, formatAge, formatCount, formatExit, formatSpan, getRowTime, renderTime } from "./format.js";
+import { compareNames, formatAge, formatCount, formatSpan, getRowTime, getShortEnd, renderTime } from "./format.js";
 import { describeWait, getElapsed, nameAttempt } from "./health.js";
 import { getLook } from "./model.js";
 
@@ -83,7 +83,7 @@ function describeState(job, model) {
   const run = job.incident ?? job.last_run;
   if (!run || ["disabled", "paused", "waiting"].includes(job.state)) return "";
   const why = run.skip_reason ? model.explainReason(run.skip_reason, run.skip_detail) : null;
-  const cause = why ?? (run.outcome === "failure" ? formatExit(run) : null);
+  const cause = why ?? (run.outcome === "failure" ? getShortEnd(run) : null);
   return `${formatAge(getRowTime(run))}${cause ? ` · ${cause}` : ""}`;
 }
 

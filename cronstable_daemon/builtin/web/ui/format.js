@@ -170,11 +170,6 @@ export function capitalize(text) {
 /** Compare two names for sorting, so that "job-2" comes before "job-10". */
 export const compareNames = new Intl.Collator("en", { numeric: true }).compare;
 
-/** Return true if the run's node died before the run ended. */
-export function isInterrupted(run) {
-  return run.outcome === "unknown" && Boolean(run.fail_reason?.startsWith("interrupted"));
-}
-
 /** Return when a history row has happened. A skip or an interrupted run ends only when a node notices it. */
 export function getRowTime(row) {
   if (!row.skip_reason && row.outcome !== "unknown") return row.finished_at;
@@ -182,77 +177,25 @@ export function getRowTime(row) {
 }
 
 const OUTCOMES = { success: "ok", failure: "failed", unknown: "interrupted" };
-const SKIPS_WITH_OWN_WORD = ["stuck", "dismissed", "cancelled"];
-// After these skips, nobody knows whether another node has started the occurrence.
-const DOUBTFUL_SKIPS = new Set(
-  `fate-unknown claimed-not-started not-leader not-owner no-quorum conflict converging deadline-passed stale-view
-  due-before-term manager-absent gate-error fenced claim-taken started-unclaimed`.split(/\s+/),
-);
 
-const BLOCKED_WORDS = / (failed|has no result|was (cancelled|interrupted|skipped)|is disabled)(,|;| and |$)/;
-
-/** Return the `skip_cause` that a skip's words stand for, or null. Stored skips up to 2.9 have only the words. */
-function readSkipCause(detail) {
-  return BLOCKED_WORDS.test(detail) ? "parent-not-ok" : null;
-}
-
-/** Return the word for a history row, by the rules of cronstable/model/state_words.py. An active run has no outcome. */
-export function getRunState({ outcome, missed, skip_reason: reason, skip_detail: detail, skip_cause: cause }) {
-  if (SKIPS_WITH_OWN_WORD.includes(reason)) return reason;
-  if (DOUBTFUL_SKIPS.has(reason)) return "may have run";
-  if (reason === "not-admitted" && (cause ?? readSkipCause(detail)) === "parent-not-ok") return "blocked";
-  return missed ? "missed" : (OUTCOMES[outcome] ?? outcome ?? "running");
+/** Return the node's word for a row. A row without a word shows its outcome, and an active run has none. */
+export function getWord({ word, outcome, missed }) {
+  return word ?? (missed ? "missed" : (OUTCOMES[outcome] ?? outcome ?? "running"));
 }
 
 /** Return the word for a row of a list. The commands count a confirmation as ok, but it is no run. */
 export function nameRow(row) {
-  return row.confirmed ? "confirmed" : getRunState(row);
+  return row.confirmed ? "confirmed" : getWord(row);
 }
 
-const FAIL_REASONS = [
-  [/launch failed: /, "could not start"],
-  [/^failsWhen=producesStderr/, "wrote to stderr"],
-  [/^failsWhen=producesStdout/, "wrote to stdout"],
-  [/^failsWhen=outputContains and stdout/, "wrote an error to stdout"],
-  [/^failsWhen=outputContains and stderr/, "wrote an error to stderr"],
-  [/^failsWhen=always/, "set to always fail"],
-];
-
-/** Return true if a runner put the failure into words. They say more than its exit code. */
-function isRunnerFailure({ handle, outcome, fail_reason: reason }) {
-  return Boolean(handle && reason) && outcome === "failure" && !reason.startsWith("failsWhen=");
+/** Return the node's few words for how a run has ended, such as "ok", "exit 3" or "wrote to stderr". */
+export function getShortEnd(run) {
+  return run.short_explanation ?? nameRow(run);
 }
 
-/** Describe how a run ended, such as "ok", "exit 3", "wrote to stderr" or "killed after 30 min". */
-export function formatExit(run) {
-  const [code, reason] = [run.exit_code ?? null, run.fail_reason ?? ""];
-  const state = nameRow(run);
-  if (run.skip_reason === "nothing-to-do") return `${state} (exit ${code})`;
-  if (state !== "ok" && state !== "failed") return state;
-  if (reason.startsWith("used more than")) return "out of memory";
-  if (code === -100) {
-    const limit = Number(reason.match(/executionTimeout of (\S+) s/)?.[1] ?? run.duration);
-    return `killed after ${formatLimit(limit)}`;
-  }
-  const known = FAIL_REASONS.find(([pattern]) => pattern.test(reason));
-  if (known) return known[1];
-  if (isRunnerFailure(run)) return reason;
-  if (code === null) return state;
-  if (code < 0) return `killed by signal ${-code}`;
-  if (run.outcome === "success") return code === 0 ? "ok" : `ok (exit ${code})`;
-  if (code === 0) return "failed";
-  return code > 128 && code < 160 ? `exit ${code}, killed by signal ${code - 128}` : `exit ${code}`;
-}
-
-/** Return what a run's failure reason adds to `formatExit`, or "". */
-export function formatDetail(run) {
-  const reason = run.fail_reason ?? "";
-  if (isInterrupted(run)) {
-    return `its node went down, and the run ${run.started_at ? "has no known result" : "may have started"}`;
-  }
-  if (run.exit_code === -100) return reason.match(/; (.*)/s)?.[1] ?? ""; // such as an unconfirmed end
-  if (reason === run.outcome || isRunnerFailure(run)) return "";
-  return reason.startsWith("failsWhen=") ? (reason.match(/\((.*)\)$/s)?.[1] ?? "") : reason;
+/** Return the node's explanation of a run's end if it says more than `getShortEnd`, or else "". */
+export function getLongEnd({ explanation = "", short_explanation: short }) {
+  return explanation === short ? "" : explanation;
 }
 
 /** Name a caller. `alias` is a name that the caller has chosen, which nothing verifies. */

@@ -1,19 +1,14 @@
 // Says whether a job is slow or late, and how urgent it is. Its state comes from the node.
 
-import { formatDuration, formatSpan, formatTime, getRunState, now } from "./format.js";
+import { formatDuration, formatSpan, formatTime, getWord, now } from "./format.js";
 
 const JOB_STATES = { "not done": "to repair", unknown: "interrupted" };
-const LIMITS = {
-  maxRuntime: "over its limit of",
-  maxTimeSinceSuccess: "no success within",
-  lateAfter: "not started within",
-};
 
 /** Return the node's word for a job. */
 export function readState({ state, incident, last_run: last }) {
   const row = incident ?? last;
   // JSON has only these two states for a skip, and its row says more.
-  if (["skipped", "missed"].includes(state) && row?.skip_reason) return getRunState(row);
+  if (["skipped", "missed"].includes(state) && row?.skip_reason) return getWord(row);
   return JOB_STATES[state] ?? state;
 }
 
@@ -38,7 +33,9 @@ export function findOpenRepair(job) {
 
 /** Return whether a job is `slow`, and why it is `late` (or null). Both change as time passes. */
 export function assess(job) {
-  return { late: describeLateness(job), slow: getElapsed(job) >= (job.slow_after ?? Infinity) };
+  const { state, late_at: lateAt, late_text: limit = "late" } = job.sla ?? {};
+  const isLate = state === "late" || Date.parse(lateAt) <= now();
+  return { late: isLate ? limit : null, slow: getElapsed(job) >= (job.slow_after ?? Infinity) };
 }
 
 /** Return a job's place in the default order: incidents, running, late or blocked, waiting, and then the rest. */
@@ -88,21 +85,6 @@ export function describeProgress(job) {
 export function describeWait({ since, node, deadline }, withNode = false) {
   const end = deadline ? `, missed in ${formatSpan((Date.parse(deadline) - now()) / 1000)}` : "";
   return `for ${formatSpan((now() - Date.parse(since)) / 1000)}${withNode ? ` on ${node}` : ""}${end}`;
-}
-
-/** A node checks a job's SLA only once a minute. The page therefore also compares the runs itself. */
-function describeLateness(job) {
-  if (!job.sla || !job.enabled) return null;
-  const { breaches, thresholds } = job.sla;
-  const success = job.last_run?.outcome === "success" ? job.last_run : null;
-  const hasIdleTime = job.paused || job.except || job.onlyOn;
-  const observed = {
-    maxRuntime: job.running_on ? getElapsed(job) : (success?.duration ?? 0),
-    maxTimeSinceSuccess: success && !hasIdleTime ? (now() - Date.parse(success.finished_at)) / 1000 : 0,
-  };
-  const getLimit = (check) => thresholds[`${check}Seconds`] ?? Infinity;
-  const check = breaches[0]?.check ?? Object.keys(observed).find((name) => observed[name] > getLimit(name));
-  return check ? `${LIMITS[check] ?? check} ${formatSpan(getLimit(check))}` : null;
 }
 
 /** Return "retry 2", "rerun" or "repeat" for a later attempt of an occurrence, and else null.

@@ -22,11 +22,11 @@ import {
   formatAge,
   formatCount,
   formatDuration,
-  formatExit,
   formatSpan,
   formatTime,
   getRowTime,
-  getRunState,
+  getShortEnd,
+  getWord,
   isUtc,
   now,
   renderTime,
@@ -450,10 +450,9 @@ export class JobsView {
     const age = [renderTime(at, formatAge(at)), on(run.node)];
     if (run.confirmed) return [`confirmed: ${run.skip_detail}`, age];
     const why = run.skip_detail ?? (run.skip_reason && this.#model.explainReason(run.skip_reason));
-    if (why) return [getRunState(run) === job.state ? why : `${getRunState(run)}: ${why}`, age];
+    if (why) return [getWord(run) === job.state ? why : `${getWord(run)}: ${why}`, age];
     if (job.late && job.state === "ok") return [h("span", { class: "exit o-late" }, job.late), age];
-    const took = run.duration === null || run.exit_code === -100 ? "" : ` in ${formatDuration(run.duration)}`;
-    return [[h("span", { class: `exit o-${run.outcome}` }, formatShortExit(job, run)), renderDim(took)], age];
+    return [renderEnd(run), age];
   }
 
   #drawTimes(element, job) {
@@ -506,12 +505,12 @@ export function renderChip(state) {
   return h("span", { class: `chip ${tone}` }, renderIcon(icon), text);
 }
 
-/** Describe a run's end for a narrow column. A leading server or task id would leave no room for what happened. */
-function formatShortExit(job, run) {
-  const words = formatExit(run).split(" ");
-  if (!run.handle) return words.join(" ");
-  const subject = words.slice(0, 2).findIndex((word) => word === run.handle || job.command.endsWith(` ${word}`));
-  return words.slice(subject + 1).join(" ") || words.join(" ");
+/** Render a run's end for a narrow column. A runner's words are cut at their start, which has a server or an id. */
+function renderEnd(run) {
+  const text = getShortEnd(run);
+  const took = run.duration === null || run.exit_code === -100 ? "" : ` in ${formatDuration(run.duration)}`;
+  const end = [h("span", { class: `exit o-${run.outcome}` }, text), renderDim(took)];
+  return run.handle ? h("span", { class: "cut-start", title: text }, h("bdi", {}, end)) : end;
 }
 
 /** Return the name of a run in its runner's engine, or null if it has none. */

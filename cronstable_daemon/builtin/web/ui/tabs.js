@@ -16,12 +16,12 @@ import {
 import {
   formatBytes,
   formatDuration,
-  formatExit,
   formatLimit,
   formatSpan,
   formatTime,
   getLocalZone,
-  getRunState,
+  getShortEnd,
+  getWord,
   nameRow,
   renderTime,
 } from "./format.js";
@@ -189,7 +189,7 @@ export function renderDecisions({ decisions, nodes }, runs, job, explain) {
   const current = [
     ...decisions
       .filter((row) => row.reason !== "waiting")
-      .map((row) => ({ ...row, detail: row.evidence.detail, skip_cause: row.evidence.cause })),
+      .map((row) => ({ ...row, detail: row.evidence.detail })),
     ...(job.waiting ?? []).map((each) => {
       const wait = `${each.attempt ? `${nameAttempt(each)} ` : ""}waiting ${describeWait(each)}`;
       return { ...each, decided_at: each.since, verdict: "defer", reason: "waiting", wait };
@@ -257,10 +257,10 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
 }
 
 /** Return the state of an occurrence, from the decision that counts and its last `run`, if it has one. */
-function nameVerdict({ verdict, reason, detail, skip_cause: cause, missed }, run) {
+function nameVerdict({ verdict, word, missed }, run) {
   if (verdict === "defer") return "waiting";
-  if (verdict === "run") return getRunState(run ?? {});
-  return getRunState({ outcome: "skipped", skip_reason: reason, skip_detail: detail, skip_cause: cause, missed });
+  if (verdict === "run") return getWord(run ?? {});
+  return getWord({ word, outcome: "skipped", missed });
 }
 
 function renderAttempt(run, node) {
@@ -271,7 +271,7 @@ function renderAttempt(run, node) {
     run.node !== node && `on ${run.node}`,
   ].filter(Boolean);
   const took = typeof run.duration === "number" ? ` in ${formatDuration(run.duration)}` : "";
-  const end = run.outcome ? h("span", { class: `exit o-${run.outcome}` }, formatExit(run)) : "running";
+  const end = run.outcome ? h("span", { class: `exit o-${run.outcome}` }, getShortEnd(run)) : "running";
   return h("p", {}, "run ", h("code", {}, run.run_id), origin.length ? ` (${origin.join(", ")}): ` : ": ", end, took);
 }
 

@@ -10,6 +10,7 @@ from cronstable_daemon.builtin.web.documents.troubles import list_troubles
 from cronstable_daemon.cli.remote.history.runs import _is_wanted, _summarise, format_run
 from cronstable_daemon.cli.remote.list_status import _build_status_table, _format_status
 from cronstable_daemon.cli.remote.status_summary import format_summary
+from tests.row_words import add_words
 
 SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
 
@@ -58,13 +59,14 @@ def test_a_signal_is_named(code, words):
         "fail_reason": f"failsWhen=nonzeroReturn and retcode={code}",
         "resources": {"max_rss_bytes": 2**31},
     }
-    assert format_run(row, UTC)[-1].text == words
+    assert format_run(add_words(row), UTC)[-1].text == words
 
 
 def test_an_interrupted_run_has_one_word_and_the_time_of_its_job():
     row = {"outcome": "unknown", "fail_reason": "interrupted: may have started", "finished_at": LATER}
-    texts = [cell.text for cell in format_run(row, ZoneInfo("Europe/Berlin"))]
-    assert (texts[0], texts[1], texts[-1]) == ("1970-01-01T03:00:00+01:00", "interrupted", "may have started")
+    texts = [cell.text for cell in format_run(add_words(row), ZoneInfo("Europe/Berlin"))]
+    assert (texts[0], texts[1]) == ("1970-01-01T03:00:00+01:00", "interrupted")
+    assert texts[-1] == "its node went down, and the run may have started"
 
 
 @pytest.mark.parametrize(
@@ -119,7 +121,7 @@ FAILURE = {"outcome": "failure", "run_id": "r1", "exit_code": 2, "fail_reason": 
     ],
 )
 def test_a_row_has_its_word_and_its_cause(state, row, word, note):
-    cells = _format_status({"name": "a", "state": state, "last_run": row}, 0, {"r1": "Connection refused"})
+    cells = _format_status({"name": "a", "state": state, "last_run": add_words(row)}, 0, {"r1": "Connection refused"})
     assert (cells[0].text, cells[-1].text) == (word, note)
 
 
@@ -128,7 +130,7 @@ def test_the_sums_of_runs_keep_apart_what_may_have_run():
         {**skipped("fate-unknown", None), "scheduled_at": SOON},
         {**skipped("downtime", None), "scheduled_at": LATER, "skipped_count": 3},
     ]
-    assert _summarise(rows, {"total": 0}) == "1 may have run, 3 missed"
+    assert _summarise(add_words(rows), {"total": 0}) == "1 may have run, 3 missed"
 
 
 @pytest.mark.parametrize(
@@ -142,7 +144,7 @@ def test_the_sums_of_runs_keep_apart_what_may_have_run():
 def test_outcome_selects_by_the_shown_word(words, reasons):
     rows = [{**skipped(reason, None), "missed": True} for reason in ("fate-unknown", "downtime")]
     rows += [skipped(reason, "export failed") for reason in ("no-quorum", "not-admitted", "paused")]
-    assert [row["skip_reason"] for row in rows if _is_wanted(row, words)] == reasons
+    assert [row["skip_reason"] for row in add_words(rows) if _is_wanted(row, words)] == reasons
 
 
 def test_no_node_with_work_to_repair_is_shown_as_ok():

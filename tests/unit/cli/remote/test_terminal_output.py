@@ -13,6 +13,7 @@ from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, creat
 from cronstable_daemon.cli.remote.history import audit, runs
 from cronstable_daemon.cli.remote.repair import rerun
 from cronstable_daemon.cli.remote.why import why_command
+from tests.row_words import add_words
 
 AT, NOW = "2026-11-30T01:30:00+00:00", "2026-11-30T07:00:00+00:00"
 SHOWN = "2026-11-30 02:30 CET"
@@ -36,7 +37,7 @@ def send(monkeypatch):
             send.paths.append(path)
             if (route := path.partition("?")[0]) not in documents:
                 raise ErrorResponse("404", 404, {"error": f"there is no {route}"})
-            return documents[route]
+            return add_words(documents[route])
 
         monkeypatch.setattr(NodeClient, "get", get)
         monkeypatch.setattr(NodeClient, "get_rows", get)
@@ -158,7 +159,7 @@ def test_a_miss_and_an_interruption_do_not_show_when_they_were_noticed(send, key
     row = RUN | {"finished_at": NOW} | keys
     documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": {"runs": [row]}}
     assert re.findall(r"2026\S+ \S+ CET", send(runs.runs_command, "a", documents, 200)[1]) == [SHOWN]
-    entry = make_entry("a", state="missed", last_run=row)
+    entry = make_entry("a", state="missed", last_run=add_words(row))
     assert list_status._format_status(entry, terminal.parse_time(NOW).timestamp(), {})[2].text == "5 h 30 min ago"
 
 

@@ -1,7 +1,7 @@
 // The card for the run or the occurrence in the page's address. It asks the node, so it works for any stored row.
 
 import { h, renderHint, renderLink, updateTree } from "../dom.js";
-import { capitalize, formatDuration, formatExit, nameRow, renderDue, renderTime } from "../format.js";
+import { capitalize, formatDuration, getShortEnd, nameRow, renderDue, renderTime } from "../format.js";
 import { listPeople, nameAttempt } from "../health.js";
 import { renderChip } from "../table.js";
 import { describeVersion } from "./accounts.js";
@@ -134,7 +134,7 @@ export class OccurrenceCard {
     const result = [!isInTitle && [" ", renderChip(nameRow(row))], end && [" ", h("span", {}, end)]];
     return [
       h("p", { class: "subject" }, due ?? h("b", {}, "Without a scheduled time"), result),
-      settled && h("p", {}, `Its last run: ${formatExit(settled)}.`),
+      settled && h("p", {}, `Its last run: ${getShortEnd(settled)}.`),
       ran.outcome === "failure" && this.#model.errorLines.render(this.#name, ran.run_id),
       h(
         "p",

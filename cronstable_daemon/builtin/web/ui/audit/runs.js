@@ -4,9 +4,7 @@ import { parseAddress, setOptions } from "../address.js";
 import { h, renderButton, renderLink, renderTable, setText, updateTree } from "../dom.js";
 import {
   formatCount,
-  formatDetail,
   formatDuration,
-  formatExit,
   formatTime,
   formatZone,
   nameRow,
@@ -253,5 +251,5 @@ export function describeEnd(row, model) {
   if (!row.outcome) return row.usual_duration ? `usually takes ${formatDuration(row.usual_duration)}` : "";
   if (row.confirmed) return row.skip_detail;
   if (row.skip_reason) return model.explainReason(row.skip_reason, row.skip_detail);
-  return [row.outcome === "failure" && formatExit(row), formatDetail(row)].filter(Boolean).join(", ");
+  return row.explanation ?? "";
 }

@@ -3,7 +3,7 @@
 import { listBlocked, renderSeriesList } from "../audit/undone.js";
 import { nameSome } from "../dialogs.js";
 import { h, renderButton, renderDim, renderHint, renderLink, renderMessage } from "../dom.js";
-import { capitalize, formatDetail, renderTime } from "../format.js";
+import { capitalize, getLongEnd, renderTime } from "../format.js";
 import { describeProgress, describeRetry } from "../health.js";
 import { renderError } from "../log/errors.js";
 import { describeNextRun, renderChip, renderHandle } from "../table.js";
@@ -48,7 +48,7 @@ export function renderBody({ job, last, cause, series, isUndone }, model, action
   const reason = last.skip_reason && model.explainReason(last.skip_reason, last.skip_detail);
   const again = cause === "stuck" ? "" : "again ";
   return [
-    h("p", {}, reason ? `${capitalize(reason)}.` : formatDetail(last), renderHandle(last)),
+    h("p", {}, reason ? `${capitalize(reason)}.` : getLongEnd(last), renderHandle(last)),
     job.running_on && h("p", {}, renderChip("running"), ` ${again}${describeProgress(job)}`),
     !job.running_on && !job.retry && !isGrouped && renderHint(describeIdle(job)),
     job.health_note && h("p", {}, renderMessage(`${capitalize(job.health_note)}.`)),

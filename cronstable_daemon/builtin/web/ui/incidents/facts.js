@@ -1,6 +1,6 @@
 // What the page knows of an incident: its cause, and the incidents with the same error.
 
-import { compareNames, formatExit, getRowTime, getRunState } from "../format.js";
+import { compareNames, getRowTime, getShortEnd, getWord } from "../format.js";
 
 const MAX_STREAK = 1000; // the node stops counting here
 const MAX_COMPARED_LENGTH = 500;
@@ -28,9 +28,9 @@ function countOwed(series) {
 }
 
 function describeFailure({ incident: last, failure_streak: failures }) {
-  const streak = getRunState(last) === "interrupted" ? null : failures; // The streak has only the earlier failures.
+  const streak = getWord(last) === "interrupted" ? null : failures; // The streak has only the earlier failures.
   const count = streak?.count ?? 1;
-  const [state, exit] = [getRunState(last), formatExit(last)];
+  const [state, exit] = [getWord(last), getShortEnd(last)];
   return {
     last,
     cause: exit === state ? state : `${state}: ${exit}`,

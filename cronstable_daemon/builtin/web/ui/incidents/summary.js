@@ -1,7 +1,7 @@
 // All incidents as one line, and as Markdown.
 
 import { stripEscapes } from "../ansi.js";
-import { formatDetail, formatTime, now } from "../format.js";
+import { formatTime, getLongEnd, now } from "../format.js";
 
 const MAX_LINES = 60;
 
@@ -43,7 +43,7 @@ export function formatMarkdown(incidents, summary, toRepair) {
   );
   const table = incidents.map(({ name, last, cause, since, count, output }) => {
     const times = [formatTime(since, "UTC"), count, formatTime(last.finished_at, "UTC")];
-    const cells = [name, cause, ...times, last.run_id, last.node, output?.error ?? formatDetail(last)];
+    const cells = [name, cause, ...times, last.run_id, last.node, output?.error ?? getLongEnd(last)];
     return `| ${cells.map(cell).join(" | ")} |`;
   });
   return [

@@ -1,6 +1,6 @@
 // The line about a job's present state, below its description.
 
-import { formatAge, formatExit, formatTime, getRowTime, nameRow } from "../format.js";
+import { formatAge, formatTime, getRowTime, getShortEnd, nameRow } from "../format.js";
 import { describeProgress, describeWait, getLastRun, readState } from "../health.js";
 
 /** Return the text of the line. With `hasCard`, it leaves the last result to the card of an occurrence. */
@@ -31,12 +31,12 @@ function describeResult(job) {
   const failure = getFailure(job);
   if (failure) {
     const at = formatTime(failure.scheduled_at ?? failure.started_at ?? failure.finished_at);
-    return `${job.running_on ? "last run: " : ""}${formatExit(failure)}, ${at}`;
+    return `${job.running_on ? "last run: " : ""}${getShortEnd(failure)}, ${at}`;
   }
   const run = getLastRun(job);
   const hasRun = run && !run.confirmed && (!run.skip_reason || run.skip_reason === "nothing-to-do");
   if (!hasRun || job.running_on) return null;
-  return `last run: ${formatExit(run)}, ${formatAge(getRowTime(run))}`;
+  return `last run: ${getShortEnd(run)}, ${formatAge(getRowTime(run))}`;
 }
 
 function describeRuleSkip(run) {

@@ -64,6 +64,7 @@ async def test_decisions_are_listed_newest_first_with_all_fields(serve: Any, hos
         "decided_at": "2027-01-15T08:00:00.250000+00:00",
         "verdict": "skip",
         "reason": "not-leader",
+        "word": "may have run",
         "evidence": {"leader": "node-b", "quorate": True},
         "run_id": None,
         "provisional": False,
