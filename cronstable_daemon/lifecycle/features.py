@@ -1,6 +1,6 @@
 """What the daemon asks of each feature. ``assembly.py`` builds the features."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec import Struct
 
@@ -19,6 +19,7 @@ class SnapshotFields(Struct, kw_only=True):
 
     next_fires: Mapping[str, EpochSeconds | None]
     late: Mapping[str, tuple[Lateness, ...]] = {}
+    predict_breach: Callable[[str], Lateness | None] | None = None
     cluster_runs: ClusterRuns | None = None
     histories: Histories | None = None
     undone: Mapping[str, Mapping[str | None, Sequence[Series]]] = {}

@@ -227,6 +227,8 @@ class HostSnapshot:
     """The open maintenance window of each job that has one. ``muted`` has its mute, which lasts longer."""
     nodes_muted_until: float | None = None
     """The Unix time until which a maintenance window mutes the events of nodes, if one does now."""
+    predict_breach: Callable[[str], Lateness | None] | None = None
+    """Returns the ``sla`` breach that a job gets if no run starts or ends, with its time in ``since``."""
 
 
 class Host(Protocol):

@@ -89,6 +89,11 @@ class JobVersions:
         """False until the state store has answered for the first time."""
         return self._generation is not None or not self._state.configured
 
+    @property
+    def is_current(self) -> bool:
+        """True if ``index`` has the last edit."""
+        return self._indexed_jobs is self._jobs
+
     def watch(self, *watchers: Callable[[], None]) -> None:
         """Have these functions called when a ``refresh`` changes the counted jobs or their former names."""
         self._watchers += watchers
@@ -181,7 +186,7 @@ class JobVersions:
 
     async def wait_current(self) -> None:
         """Wait until ``index`` has the last edit."""
-        if self._indexed_jobs is not self._jobs or (self._state.is_open and not self.is_read):
+        if not self.is_current or (self._state.is_open and not self.is_read):
             await self.refresh()
 
     async def refresh(self) -> bool:

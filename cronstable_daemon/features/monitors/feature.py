@@ -177,6 +177,7 @@ class MonitorsFeature(Feature):
 
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.late = self._lateness_watch.late
+        fields.predict_breach = self._lateness_watch.predict
         fields.stopped_jobs = self._stopped_job_finder.get_lasting()
         fields.peer_faults = self._peer_faults.describe()
         fields.next_fires = self.pinned_jobs.add_next_times(fields.next_fires)

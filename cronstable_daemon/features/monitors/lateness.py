@@ -2,12 +2,14 @@
 
 import logging
 from collections.abc import Mapping, Sequence
+from functools import partial
 from types import MappingProxyType
 from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
 from attrs import define
+from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
@@ -32,6 +34,7 @@ from cronstable_daemon.features.monitors.rules.lateness import (
     Check,
     SlaFacts,
     find_breaches,
+    predict_breach,
     read_limits,
     select_told,
 )
@@ -43,6 +46,14 @@ CHECK_OFFSET: Seconds = 0.5
 REFRESH_TIMEOUT: Final[Seconds] = 10.0
 SHORT_RUN_NEWS: Final[Seconds] = 3600.0
 """How long after its end a short run is still reported. A new limit or an upgrade does not report an older one."""
+
+
+class _Prediction(Struct, frozen=True):
+    """A job's coming breach, and the values from which it was worked out."""
+
+    job: Job
+    inputs: object
+    breach: Lateness | None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -76,6 +87,7 @@ class LatenessWatch(RunObserver):
         self._told_as_stuck: set[str] = set()  # the ids of active runs that cannot be ended
         self._found: dict[str, tuple[Lateness, ...]] = {}  # the breaches that this node answers for
         self._shown: dict[str, tuple[Lateness, ...]] = {}  # also those that another node reports
+        self._predictions: dict[str, _Prediction] = {}
         self.late: Mapping[str, tuple[Lateness, ...]] = MappingProxyType({})
 
     def on_started(self, job: Job, run: LiveRun) -> None:
@@ -149,6 +161,7 @@ class LatenessWatch(RunObserver):
         self._found = {name: found for name, found in self._found.items() if name in names}
         self._shown = {name: shown for name, shown in self._shown.items() if name in names}
         self._owned_since = {name: at for name, at in self._owned_since.items() if name in names}
+        self._predictions = {name: each for name, each in self._predictions.items() if name in names}
         self._check_jobs(jobs)
         self._worst_spans.clear()
         self._peers.forget()
@@ -158,6 +171,34 @@ class LatenessWatch(RunObserver):
     def check_job(self, job: Job) -> None:
         """Check the limits of one job now."""
         self._check_jobs([job])
+
+    def predict(self, name: str) -> Lateness | None:
+        """Return the breach that a job gets if no run starts or ends. Its ``since`` is when the limit is over."""
+        job = self._gate.find_job(name)
+        if job is None or not job.options.enabled or self._pauses.check(job) is not None:
+            return None
+        stored = self._facts.collect_inputs(job)
+        if stored is None or self._hooks.awaits_move(job):
+            return None
+        coverage = self._cluster_runs.get_coverage()
+        if _may_lack_runs(coverage) and name not in self._owned_since:
+            return None
+        runs = select_runs(self._cluster_runs, job, self._loaded.node)
+        inputs = (stored, runs, coverage, self._owned_since.get(name))
+        known = self._predictions.get(name)
+        # Equal jobs can have different maintenance windows.
+        if known is None or known.job is not job or known.inputs != inputs:
+            known = self._predictions[name] = _Prediction(job, inputs, self._compute_breach(job, runs, coverage))
+        return known.breach
+
+    def _compute_breach(self, job: Job, runs: JobRuns, coverage: Coverage) -> Lateness | None:
+        limits = read_limits(job.options.raw)
+        read = partial(self._read_facts, job, runs, has_all_runs=coverage.source != "none")
+        found = predict_breach(limits, read, self._clock.now().wall)
+        if found is None:
+            return None
+        at, check = found
+        return Lateness(check.value, limits[check], limits[check], runs.last_success, since=at)
 
     def _check_jobs(self, jobs: Sequence[Job], *, has_succeeded: bool = False) -> None:
         coverage = self._cluster_runs.get_coverage() if jobs else Coverage("none")
@@ -284,11 +325,15 @@ class LatenessWatch(RunObserver):
         self._hooks.update_breaches(job, dict.fromkeys(reports, now), ended=ended, told_elsewhere=elsewhere, tell=tell)
 
 
+def _may_lack_runs(coverage: Coverage) -> bool:
+    return coverage.source == "none" or coverage.note is not None
+
+
 def _select_shown(
     tripped: Sequence[Breach], answered: Sequence[Breach], told: Mapping[str, float], coverage: Coverage
 ) -> Sequence[Breach]:
     """Return the breaches to show. A node that may lack runs adds to its own only those that a node has told."""
-    if coverage.source != "none" and coverage.note is None:
+    if not _may_lack_runs(coverage):
         return tripped
     return [each for each in tripped if each in answered or each.check in told]
 

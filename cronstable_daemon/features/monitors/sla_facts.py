@@ -35,6 +35,12 @@ class SlaFactReader:
         """Return True if the job's stored records have been read."""
         return self._versions.is_read and self._pauses.is_restored and self._history.is_loaded(job.name)
 
+    def collect_inputs(self, job: Job) -> object | None:
+        """Return a value that changes with the stored records that ``read`` uses, or None if it lacks some."""
+        if not self._versions.is_current or not self.is_complete(job):
+            return None
+        return [*self._versions.index.list_all(job.name)], [*self._pauses.list_intervals(job.name)]
+
     def read(self, job: Job, runs: JobRuns, *, known_since: float, watched_since: float, now: float) -> SlaFacts:
         """Return the facts that the stored records show.
 

@@ -13,9 +13,9 @@ PASSED: Final = (
     *("version", "node_name", "at", "started_at", "job_set_id", "ready", "stopping", "drained", "min_nodes"),
     *("cluster_configured", "election_configured", "cluster", "cluster_error", "blocked", "clock_ahead"),
     "nodes_muted_until",
-    *("resources", "pools", "run_logs"),
+    *("resources", "pools", "run_logs", "predict_breach"),
 )
-"""The fields that tell of no job. The last three are only looked up, by a run, a pool or a job that the token has."""
+"""The fields that tell of no job. The last four are only looked up, by a run, a pool or a job that the token has."""
 BY_JOB: Final = (
     *("live", "next_fires", "history", "last_runs", "days", "retries", "late", "slots", "waiting"),
     *("undone", "blocked_jobs", "alerts", "stopped_jobs", "muted", "maintenance"),

@@ -1,13 +1,18 @@
 """Evaluates a job's ``sla`` limits. A breach is reported once, and again only after the check has recovered."""
 
-from collections.abc import Mapping, Sequence
+import math
+from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
+from typing import Final
 
 from msgspec import Struct
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_span
+
+MAX_FORESIGHT: Final[Seconds] = 400 * 86_400
+"""How far ahead the end of a limit is searched, because a calendar may exclude every day."""
 
 
 class Check(StrEnum):
@@ -89,16 +94,20 @@ def _format_seconds(seconds: Seconds) -> str:
     return f"{round(seconds, 2):g} s" if seconds < 10 else format_span(seconds)
 
 
-def find_breaches(limits: Limits, facts: SlaFacts) -> tuple[Breach, ...]:
-    """Return the current breaches in the order of ``Check``."""
-    beginnings = {
+def _list_beginnings(facts: SlaFacts) -> dict[Check, float | None]:
+    """Return since when each limit counts, or None if it does not count now."""
+    return {
         Check.LATE_START: None if facts.due is None else facts.due + facts.paused_since_due,
         Check.LONG_RUN: facts.oldest_start,
         Check.NO_SUCCESS: facts.success_since,
     }
+
+
+def find_breaches(limits: Limits, facts: SlaFacts) -> tuple[Breach, ...]:
+    """Return the current breaches in the order of ``Check``."""
     ended = {Check.LATE_START: facts.late_start, Check.LONG_RUN: facts.long_run}
     found = []
-    for check, since in beginnings.items():
+    for check, since in _list_beginnings(facts).items():
         if (limit := limits.get(check)) is None:
             continue
         span = None if since is None else facts.now - since
@@ -111,6 +120,44 @@ def find_breaches(limits: Limits, facts: SlaFacts) -> tuple[Breach, ...]:
     if minimum is not None and duration is not None and duration < minimum:
         found.append(Breach(Check.SHORT_RUN, minimum, duration))
     return tuple(found)
+
+
+def predict_breach(limits: Limits, read: Callable[[float], SlaFacts], now: float) -> tuple[float, Check] | None:
+    """Return when the first limit is over if no run starts or ends, and which. ``read`` gives the facts at a time."""
+    found = []
+    for check, since in _list_beginnings(read(now)).items():
+        if since is None or check not in limits:
+            continue
+        at = since + limits[check]
+        end = at if at < now else _find_end(check, limits[check], read, at)
+        if end is not None:
+            found.append((end, check))
+    return min(found, default=None)
+
+
+def _find_end(check: Check, limit: Seconds, read: Callable[[float], SlaFacts], earliest: float) -> float | None:
+    """Return when a limit is over, to a second. Time that does not count, such as a holiday, puts that off.
+
+    The facts at any time give a bound: the end is no later than they say if it has passed, and else no earlier.
+    """
+    latest = math.inf
+    step = 1.0
+    while latest - earliest >= 1:
+        if step > MAX_FORESIGHT:
+            return None
+        if latest == math.inf:
+            probe = earliest + step
+            step *= 8
+        else:
+            probe = (earliest + latest) / 2
+        since = _list_beginnings(read(probe))[check]
+        if since is None:
+            return None
+        if since + limit < probe:
+            latest = since + limit
+        else:
+            earliest = since + limit
+    return latest
 
 
 def select_told(told: Mapping[str, float], tripped: Sequence[Breach], now: float) -> dict[str, float]:
