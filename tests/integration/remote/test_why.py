@@ -19,6 +19,7 @@ from cronstable.model.decision import REASON_TEXTS, Reason
 from cronstable_daemon.cli.main import run as run_cli
 from cronstable_daemon.cli.remote.client import create_client
 from cronstable_daemon.cli.remote.why import why_command
+from tests.row_words import add_words
 
 NEW_YEAR = 1_767_225_600  # 2026-01-01T00:00:00Z
 
@@ -88,8 +89,8 @@ class FakeNode:
             ("/schedule/why", self.schedule),
         ):
             if asked.endswith(ending):
-                return 200, json.dumps(body).encode()
-        return 200, json.dumps(self.job).encode()
+                return 200, json.dumps(add_words(body)).encode()
+        return 200, json.dumps(add_words(self.job)).encode()
 
 
 def handler_for(served: FakeNode) -> type[http.server.BaseHTTPRequestHandler]:
@@ -261,7 +262,7 @@ def test_json_has_the_decision_explanation_and_run(served: FakeNode) -> None:
     result = why("backup", "02:30", "--url", served.url, "--json")
     assert json.loads(result.stdout) == {
         "job": "backup",
-        "decisions": [{**row, "because": "this node leads", "runs": [ended("r1", "success")]}],
+        "decisions": [{**row, "because": "this node leads", "runs": [ended("r1", "success") | {"word": "ok"}]}],
     }
 
 
@@ -758,7 +759,10 @@ DISMISSED = "failed at 2026-01-01 02:30 UTC: exit 127. It was dismissed by admin
         ([stored(None, "skipped", attempt=1, **DOUBT), FAILED], "may have run at"),
         ([stored(None, "skipped", skip_reason="downtime"), stored(None, "skipped", **DOUBT)], "may have run at"),
         ([stored(None, "skipped", skip_reason="no-quorum")], "may have run at"),
-        ([stored("r1", "unknown", fail_reason="interrupted")], "was interrupted in its run of 2026-01-01 02:30 UTC."),
+        (
+            [stored("r1", "unknown", fail_reason="interrupted")],
+            "was interrupted in its run of 2026-01-01 02:30 UTC: its node went down, and the run has no known result.",
+        ),
         ([stored(None, "skipped", skip_reason="not-admitted", skip_detail="export failed")], "was blocked at"),
         ([stored(None, "skipped", **DISMISSAL), FAILED], DISMISSED),
         ([stored(None, "skipped", at=None, **DISMISSAL), FAILED], DISMISSED),
