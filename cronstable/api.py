@@ -181,6 +181,7 @@ lazy from cronstable.plugin.contract.host import AskDecisions as AskDecisions
 lazy from cronstable.plugin.contract.host import FleetReport as FleetReport
 lazy from cronstable.plugin.contract.host import Host as Host
 lazy from cronstable.plugin.contract.host import HostSnapshot as HostSnapshot
+lazy from cronstable.plugin.contract.host import Maintenance as Maintenance
 lazy from cronstable.plugin.contract.host import NodeDecisions as NodeDecisions
 lazy from cronstable.plugin.contract.host import OpCount as OpCount
 lazy from cronstable.plugin.contract.host import Reconfigurable as Reconfigurable

@@ -322,7 +322,8 @@ class HealthJudge:
     def _is_blocked(self, job: Job, runs: JobRuns) -> bool:
         """Return True if the job cannot start, for lack of a leader or of a parent's success."""
         is_due = job.schedule.timed and job.name not in self._facts.paused and not runs.running
-        if is_due and job.options.cluster_policy in self._facts.stopped_policies:
+        is_stopped = is_due and job.options.cluster_policy in self._facts.stopped_policies
+        if is_stopped and job.windows.pausing.find_span(self._facts.now) is None:
             return True
         return bool(self._list_series(self._facts.blocked_jobs, job)) or self._lacks_parent(job, runs)
 

@@ -8,6 +8,7 @@ from itertools import islice
 
 import click
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError
@@ -30,6 +31,7 @@ from cronstable_daemon.cli.schedule_tools import (
     read_clock,
     warn_of_unnamed_hash,
 )
+from cronstable_daemon.http_api.maintenance import find_postponement
 
 
 class Preview(Struct, frozen=True):
@@ -106,4 +108,5 @@ def preview_from_config(
     title = f"{name}: {job.schedule.text}: {describe_job_schedule(config, job)}"
     preview = _preview_schedule(context, job.schedule, title, query)
     waits = "".join(f", then waits for {words}" for words in describe_waits(config.rules.scopes.get(name, ())))
-    return Preview(preview.title + waits, preview.fires, preview.resolved)
+    fires = [replace(fire, postponed=find_postponement(job, fire.t)) for fire in preview.fires]
+    return Preview(preview.title + waits, fires, preview.resolved)

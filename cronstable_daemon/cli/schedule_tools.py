@@ -26,11 +26,13 @@ from cronstable.model.finding import Severity
 from cronstable.model.job import Job, Json
 from cronstable.model.policies import ClusterPolicy
 from cronstable_daemon.cli.job_names import suggest_job
+from cronstable_daemon.cli.postponed import format_postponement
 from cronstable_daemon.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable_daemon.cli.terminal import format_iso_time, format_time, is_terminal, sanitize, show_json
 lazy from cronstable.config import Config
 lazy from cronstable.config.document import parse as parse_yaml
 lazy from cronstable.system.clock import SystemClock
+lazy from cronstable_daemon.http_api.maintenance import PostponedJson
 
 _EXPLAINED_OCCURRENCES = 5
 _MARKS = {
@@ -47,6 +49,7 @@ class Fire(Struct, frozen=True):
     t: int
     local: datetime | None
     mark: ClockMark
+    postponed: PostponedJson | None = None
 
 
 @click.command("explain")
@@ -282,7 +285,10 @@ def print_fires(fires: Sequence[Fire], resolved: str) -> None:
     elif not fires:
         click.echo("  no occurrence")
     for fire in fires:
-        click.echo("  " + "  ".join([*_format_fire(fire), _MARKS[fire.mark]]).rstrip())
+        notes = [_MARKS[fire.mark]]
+        if fire.postponed is not None:
+            notes.append(format_postponement(fire.postponed, UTC if fire.local is None else fire.local.tzinfo))
+        click.echo("  " + "  ".join([*_format_fire(fire), *filter(None, notes)]).rstrip())
 
 
 def _format_fire(fire: Fire) -> list[str]:

@@ -125,6 +125,9 @@ class ChangeJson(PauseEffectsJson, total=False):
     count: Annotated[int, Meta(description="The changed jobs. A resume counts only those that were paused.")]
     confirmed: bool
     message: str
+    in_maintenance: NotRequired[
+        Annotated[OnlyTrue, Meta(description="A maintenance window outlasts this resume or unmute. See `warning`.")]
+    ]
 
 
 class PausedJson(ChangeJson):

@@ -14,6 +14,7 @@ from cronstable_daemon.http_api.common import (
     ZonedJson,
     one_of,
 )
+from cronstable_daemon.http_api.maintenance import MaintenanceJson, PostponedJson
 from cronstable_daemon.http_api.runs import (
     ActiveRunJson,
     ConfirmedJson,
@@ -189,12 +190,14 @@ class JobExtrasJson(_Except, total=False):
     hidden_descendants: Public[list[str]]
     paused_ancestors: Public[list[JobsPauseJson]]
     next_after_pause: Public[
-        Annotated[int | None, Meta(description="The Unix time of the first run after the job's pause.")]
+        Annotated[int | None, Meta(description="The Unix time of the first run after a pause or window.")]
     ]
     start_on: Public[
         Annotated[list[str], Meta(description="The nodes that can start the job, if this one never leads.")]
     ]
     muted: Public[PauseStateJson]
+    maintenance: MaintenanceJson
+    postponed: Annotated[PostponedJson, Meta(description="The next start waits for a maintenance window.")]
     pools: Public[list[str]]
     waiting: Public[list[WaitingAttemptJson]]
     retry: Public[RetryJson]

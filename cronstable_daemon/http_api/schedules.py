@@ -5,6 +5,7 @@ from typing import Annotated, NotRequired, TypedDict
 from msgspec import Meta
 
 from cronstable_daemon.http_api.common import FindingJson, Time, one_of
+from cronstable_daemon.http_api.maintenance import PostponedJson
 from cronstable_daemon.http_api.runs import DecisionJson
 from cronstable_daemon.http_api.strangers import Public
 
@@ -15,6 +16,7 @@ class OccurrenceJson(TypedDict):
     at: Public[Time]
     local: Public[Time]
     mark: Public[Annotated[str, one_of("none", "moved", "first pass", "second pass")]]
+    postponed: NotRequired[PostponedJson]
 
 
 class CalendarEntryJson(TypedDict):

@@ -127,3 +127,44 @@ tests:
       - expr: count by (alertname) (ALERTS)
         eval_time: 85m
         exp_samples: [{labels: '{alertname="CronstableCertificateEnds"}', value: 1}]
+
+  - name: a muted job raises nothing, and afterwards only what is still wrong does
+    interval: 1m
+    input_series:
+      - {series: 'cronstable_job_muted{instance="a",job_name="healed"}', values: 1+0x20 0+0x30}
+      - {series: 'cronstable_job_permanent_failures_total{instance="a",job_name="healed"}', values: 0+0x15 1+0x35}
+      - {series: 'cronstable_job_start_failures_total{instance="a",job_name="healed"}', values: 0+0x15 1+0x35}
+      - {series: 'cronstable_job_missed_runs_total{instance="a",job_name="healed"}', values: 0+0x15 1+0x35}
+      - {series: 'cronstable_job_health{instance="a",job_name="healed",health="stuck"}', values: 1+0x19 stale}
+      - {series: 'cronstable_job_late{instance="a",job_name="healed",check="lateAfter"}', values: 1+0x19 0+0x30}
+      - {series: 'cronstable_job_muted{instance="a",job_name="broken"}', values: 1+0x20 0+0x30}
+      - {series: 'cronstable_job_health{instance="b",job_name="broken",health="failing"}', values: 1+0x50}
+      - {series: 'cronstable_job_muted{instance="a",job_name="loud"}', values: 0+0x50}
+      - {series: 'cronstable_job_health{instance="a",job_name="loud",health="failing"}', values: 1+0x50}
+      - {series: 'cronstable_job_health{cluster="other",job_name="broken",health="missed"}', values: 1+0x50}
+    promql_expr_test:
+      - expr: count by (alertname, job_name) (ALERTS)
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="CronstableJobFailed",job_name="loud"}', value: 1}
+          - {labels: '{alertname="CronstableJobMissed",job_name="broken"}', value: 1}
+      - expr: count by (alertname, job_name) (ALERTS{cluster=""})
+        eval_time: 22m
+        exp_samples:
+          - {labels: '{alertname="CronstableJobFailed",job_name="loud"}', value: 1}
+          - {labels: '{alertname="CronstableJobFailed",job_name="broken"}', value: 1}
+
+  - name: a window for all jobs covers the store and the nodes, also while none of them answers
+    interval: 1m
+    input_series:
+      - {series: 'cronstable_nodes_muted_until_timestamp_seconds{job="cronstable",instance="a"}', values: 1800+0x5 stale}
+      - {series: 'cronstable_state_available{job="cronstable",instance="a"}', values: 0+0x5 stale}
+      - {series: 'cronstable_cluster_quorate{job="cronstable",instance="a"}', values: 0+0x5 stale}
+      - {series: 'cronstable_cluster_leader_transitions_total{job="cronstable",instance="a"}', values: 0+2x5 stale}
+      - {series: 'up{job="cronstable",instance="a"}', values: 1+0x5 0+0x40}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 5m, exp_samples: []}
+      - {expr: ALERTS, eval_time: 29m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 33m
+        exp_samples: [{labels: '{alertname="CronstableDown"}', value: 1}]

@@ -166,6 +166,8 @@ def resume_command(
     After `pause --all`, --all ends only that pause, and each job keeps its own pause. Otherwise --all ends every pause.
     Before it ends a pause of another caller, a terminal asks. A script gets a warning.
 
+    It does not end a maintenance window. To end one early, edit it in the files.
+
     \b
     cronstable resume sync --url http://node-a:8080
     cronstable resume --all
@@ -176,7 +178,9 @@ def resume_command(
     entry = _fetch_shown_entry(node, jobs, selection)
     response, accepted = send(node, PausedJson, "resume", jobs, selection, {}, yes=yes or not is_all)
     text = f"resumed {name_jobs(jobs, response)}"
-    if entry and not entry.get("paused"):
+    if response.get("in_maintenance"):
+        text += ", apart from the maintenance window"
+    elif entry and not entry.get("paused"):
         text = f"{jobs[0]} was not paused"
     show_answer(response, as_json, text)
     show_others(response, "resume", accepted)

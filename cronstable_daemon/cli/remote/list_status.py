@@ -56,6 +56,7 @@ from cronstable_daemon.cli.terminal import (
 )
 from cronstable_daemon.http_api.job_state import TROUBLE, JobPart, count_doubtful, select_node
 from cronstable_daemon.http_api.jobs import JobJson, PauseStateJson
+from cronstable_daemon.http_api.maintenance import WINDOW_CHANNEL
 from cronstable_daemon.http_api.runs import RunJson
 from cronstable_daemon.http_api.summary import SummaryJson
 
@@ -321,6 +322,11 @@ def _format_next_start(entry: JobJson, now: float) -> Cell:
     if pause_end is not None and now + left < pause_end:
         return _format_next(entry)
     retry_at = read_time(to_object(entry.get("retry")).get("nextRetryAt"))
+    window = to_object(entry.get("maintenance"))
+    if retry_at is not None and window.get("pauses"):
+        retry_at = max(retry_at, read_time(window["until"]) or 0)
+    if "postponed" in entry:
+        left = entry["postponed"]["until_timestamp"] - now
     if retry_at is not None and retry_at - now < left:
         return _format_next_in(retry_at - now)
     return _format_next(entry)
@@ -404,13 +410,23 @@ def _format_note(entry: JobJson, run: RunJson, now: float, error: str) -> str:
     if isinstance(paused, dict):
         notes.append(_describe_pause(entry))
         notes += _describe_protection(entry, now)
-    if mute := entry.get("muted"):
-        notes.append(f"muted {_describe_end(entry, mute)}")
+    notes += _describe_silence(entry)
     if isinstance(sla, dict) and sla.get("state") == "late":
         notes.append("late")
     if retry := format_retry(entry, now):
         notes.append(retry)
     return "; ".join(notes)
+
+
+def _describe_silence(entry: JobJson) -> Iterator[str]:
+    """Yield the job's maintenance window, and its mute unless that is only the window's."""
+    mute = entry.get("muted")
+    if window := entry.get("maintenance"):
+        yield f"maintenance window {window['window']} until {format_time(window['until'], choose_shown_zone(entry))}"
+        if mute and mute.get("channel") == WINDOW_CHANNEL:
+            return
+    if mute:
+        yield f"muted {_describe_end(entry, mute)}"
 
 
 def _describe_pause(entry: JobJson) -> str:

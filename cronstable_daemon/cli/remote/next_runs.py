@@ -112,7 +112,7 @@ def _parse_fire(row: OccurrenceJson, display_zone: tzinfo | None) -> Fire:
     match fields.get("at"), fields.get("local"), fields.get("mark"):
         case str(at), str(local), str(mark):
             unix_time = int(datetime.fromisoformat(at).timestamp())
-            return Fire(unix_time, _choose_local_time(local, display_zone), ClockMark(mark))
+            return Fire(unix_time, _choose_local_time(local, display_zone), ClockMark(mark), fields.get("postponed"))
     raise NodeError("unexpected response to GET /schedule/preview")
 
 

@@ -160,6 +160,8 @@ def _describe_answer(facts: JobFacts, found: FoundRecords, conditions: list[Cond
         document["retry"] = facts.entry["retry"]
     if pauses := facts.entry.get("paused_ancestors"):
         document["paused_ancestors"] = pauses
+    if window := facts.entry.get("maintenance"):
+        document["maintenance"] = window
     if mute := facts.entry.get("muted"):
         document["muted"] = mute
     if found.excluded:

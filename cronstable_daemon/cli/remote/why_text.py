@@ -10,6 +10,7 @@ from cronstable.model.decision import Reason
 from cronstable.model.end_cause import EndCause, EndKind
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State, name_json_row
+from cronstable_daemon.cli.postponed import format_postponement
 from cronstable_daemon.cli.remote.client import to_object, to_rows
 from cronstable_daemon.cli.remote.error_lines import fetch_error_line
 from cronstable_daemon.cli.remote.history.audit_text import Reach, format_command
@@ -78,6 +79,9 @@ def format_present(facts: JobFacts) -> Iterator[str]:
     if pause := to_object(entry.get("paused")):
         note = f" ({pause['note']})" if pause.get("note") else ""
         yield f"{job} is paused until {facts.format_time(pause.get('until'))}{note}."
+    if (window := to_object(entry.get("maintenance"))).get("pauses"):
+        until = facts.format_time(window["until"])
+        yield f"{job} is paused by the maintenance window {window['window']} until {until}."
     if entry.get("health") == "stuck":
         yield f"{job} is stuck: {to_object(entry.get('incident')).get('skip_detail')}."
     if breaches := to_rows(to_object(entry.get("sla")).get("breaches")):
@@ -219,6 +223,9 @@ def format_notes(facts: JobFacts, verdicts: Sequence[Verdict], conditions: Itera
         due = f" of {facts.format_time(others[0]['scheduled_at'])}" if others[0].get("scheduled_at") else ""
         more = f" (and {len(others) - 1} more)" if len(others) > 1 else ""
         yield f"The run{due}{more} is waiting: {others[0].get('detail')}."
+    postponed = facts.entry.get("postponed")
+    if postponed and not to_object(facts.entry.get("maintenance")).get("pauses"):  # Otherwise a line has said that.
+        yield f"Its next start {format_postponement(postponed, facts.zone)}."
     if mute := facts.entry.get("muted"):
         note = f" ({mute['note']})" if mute.get("note") else ""
         yield f"{facts.job} is muted until {facts.format_time(mute.get('until'))}{note}."

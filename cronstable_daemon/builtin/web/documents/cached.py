@@ -26,6 +26,7 @@ from cronstable_daemon.builtin.web.documents.encoding import dumps
 from cronstable_daemon.builtin.web.documents.health import describe_health
 from cronstable_daemon.builtin.web.documents.job_state import add_states
 from cronstable_daemon.builtin.web.documents.jobs import describe_job_parts
+from cronstable_daemon.builtin.web.documents.maintenance import find_next_postponement
 from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
 from cronstable_daemon.builtin.web.limits.details import hide_details
 from cronstable_daemon.builtin.web.server.responses import CachedBody, compute_etag
@@ -40,7 +41,8 @@ ENTRIES_PER_TURN: Final = 20
 # Tuples compare their items by identity first, so comparing the unchanged parts of two snapshots is cheap.
 _get_status_inputs = attrgetter("next_fires", "live", "waiting")
 _get_run_inputs = attrgetter(
-    "history", "last_runs", "paused", "muted", "reboot_pending", "retries", "late", "queued", "resources", "scopes"
+    *("history", "last_runs", "paused", "muted", "maintenance", "reboot_pending", "retries", "late", "queued"),
+    *("resources", "scopes"),
 )
 _get_repair_inputs = attrgetter("undone", "blocked_jobs", "alerts", "stopped_jobs")
 _get_cluster_inputs = attrgetter("election_configured", "cluster", "slots", "blocked", "drained", "stopping")
@@ -200,6 +202,8 @@ def _collect_inputs(snapshot: HostSnapshot, job: Job) -> object:
         name in snapshot.reboot_pending,
         name in snapshot.queued,
         has_schedule_ended,
+        snapshot.maintenance.get(name),
+        find_next_postponement(snapshot, job),
         snapshot.election_configured,
         placement,
     )

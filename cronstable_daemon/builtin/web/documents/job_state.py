@@ -57,7 +57,8 @@ def _name_activity(entry: JobJson) -> str | None:
         return "running"
     if entry.get("enabled") is False:
         return "disabled"
-    if entry.get("paused"):
+    window = entry.get("maintenance")
+    if entry.get("paused") or (window and window["pauses"]):
         return "paused"
     if entry.get("waiting"):
         return "waiting"

@@ -1,6 +1,5 @@
 """Builds the JSON of a job from a host snapshot."""
 
-import math
 import re
 import shlex
 from collections.abc import Sequence
@@ -22,6 +21,7 @@ from cronstable.api import (
 )
 from cronstable_daemon.builtin.web.documents.cluster import SPREAD
 from cronstable_daemon.builtin.web.documents.encoding import format_time, round_figure
+from cronstable_daemon.builtin.web.documents.maintenance import describe_waits
 from cronstable_daemon.builtin.web.documents.runs import (
     describe_confirmation,
     describe_miss,
@@ -196,8 +196,7 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> JobExtrasJson
         entry["rebootPending"] = True
     if job.name in snapshot.queued:
         entry["queued"] = True
-    if options.enabled and (pause := snapshot.paused.get(job.name)) is not None:
-        entry["next_after_pause"] = schedule.next_after(math.ceil(pause.until) - 1) if schedule.timed else None
+    entry |= describe_waits(snapshot, job)
     if (mute := snapshot.muted.get(job.name)) is not None:
         entry["muted"] = describe_pause(mute)
     limits = options.raw.get("sla")

@@ -40,6 +40,9 @@ JOB_SET: Final = _gauge("job_set_info", "Always 1, with the ID of the active job
 JOBS: Final = _gauge("jobs", "Configured jobs by whether they are enabled.", "state")
 RELOAD_OK: Final = _gauge("config_last_reload_successful", "1 when the configuration was valid at its last check.")
 RELOAD_AT: Final = _gauge("config_last_reload_success_timestamp_seconds", "When a configuration was last applied.")
+NODES_MUTED: Final = _gauge(
+    "nodes_muted_until_timestamp_seconds", "Until when a maintenance window mutes the events of nodes, or 0."
+)
 LOG_STORE_FAILING: Final = _gauge("log_store_failing", "1 while this node cannot save logs to its folder or bucket.")
 
 RUNS: Final = _counter("job_runs", "Finished runs and skipped occurrences.", "job_name", "status")
@@ -60,6 +63,7 @@ RUNNING: Final = _gauge("job_running", "Active runs.", "job_name")
 SLOW: Final = _gauge("job_slow", "While a run is active: 1 from twice the job's median duration.", "job_name")
 PAUSED: Final = _gauge("job_paused", "1 while the job is paused.", "job_name")
 MUTED: Final = _gauge("job_muted", "1 while the job is muted.", "job_name")
+MAINTENANCE: Final = _gauge("job_maintenance", "Always 1, while a maintenance window is open.", "job_name", "window")
 NEXT_RUN: Final = _gauge("job_next_run_timestamp_seconds", "The next scheduled time, if there is one.", "job_name")
 LAST_RUN: Final = _gauge("job_last_run_timestamp_seconds", "When the last run ended.", "job_name")
 LAST_DURATION: Final = _gauge("job_last_run_duration_seconds", "How long the last run took.", "job_name")

@@ -13,6 +13,7 @@ from cronstable.api import (
     JobMetrics,
     JobRuns,
     Lateness,
+    Maintenance,
     OpCount,
     Outcome,
     PeerStatus,
@@ -73,6 +74,7 @@ class SampleInputs(Struct, frozen=True):
     running: int
     paused: bool
     muted: bool
+    window: Maintenance | None
     due: int | None
     last: RunRecord | None
     last_success: float | None
@@ -97,6 +99,7 @@ def collect_job_facts(
             running=len(snapshot.live.get(name, ())),
             paused=name in snapshot.paused,
             muted=name in snapshot.muted,
+            window=snapshot.maintenance.get(name),
             due=snapshot.next_fires.get(name),
             last=None if last is None else last.run,
             last_success=runs[name].last_success,
@@ -142,6 +145,8 @@ def collect_job(facts: SampleInputs) -> Iterator[Sample]:
         yield f.SLOW, name, facts.slow
     yield f.PAUSED, name, facts.paused
     yield f.MUTED, name, facts.muted
+    if facts.window is not None:
+        yield f.MAINTENANCE, (job.name, facts.window.window), 1
     if facts.due is not None:
         yield f.NEXT_RUN, name, facts.due
     yield from _collect_last_run(facts)
@@ -192,6 +197,7 @@ def collect_daemon(snapshot: HostSnapshot) -> Iterator[Sample]:
     yield f.JOBS, ("disabled",), len(snapshot.jobs) - enabled
     yield f.RELOAD_OK, (), snapshot.reload.ok
     yield f.RELOAD_AT, (), snapshot.reload.last_success
+    yield f.NODES_MUTED, (), snapshot.nodes_muted_until or 0
     yield f.LOG_STORE_FAILING, (), "log-store" in snapshot.output_faults
 
 

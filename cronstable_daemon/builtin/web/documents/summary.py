@@ -14,6 +14,7 @@ from cronstable_daemon.builtin.web.documents.jobs import (
     has_no_future_run,
     is_failing,
 )
+from cronstable_daemon.builtin.web.documents.maintenance import is_paused_by_window
 from cronstable_daemon.builtin.web.documents.peer_conditions import describe_peers
 from cronstable_daemon.http_api.summary import (
     ClusterSummaryJson,
@@ -63,7 +64,7 @@ def _count_jobs(snapshot: HostSnapshot) -> JobCountsJson:
         "enabled": len(enabled),
         "disabled": len(jobs) - len(enabled),
         **count_running(map(len, snapshot.live.values())),
-        "paused": sum(1 for job in jobs if job.name in snapshot.paused),
+        "paused": sum(1 for job in jobs if job.name in snapshot.paused or is_paused_by_window(snapshot, job.name)),
         "failing": sum(1 for job in enabled if is_failing(snapshot, job)),
         "never_fires": sum(1 for job in enabled if has_no_future_run(snapshot, job)),
     }

@@ -27,6 +27,7 @@ from cronstable.api import (
 )
 from cronstable_daemon.builtin.web.documents.admission import list_hidden_descendants
 from cronstable_daemon.builtin.web.documents.encoding import format_time
+from cronstable_daemon.builtin.web.documents.maintenance import warn_of_start
 from cronstable_daemon.builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
 from cronstable_daemon.builtin.web.endpoints.start_request import (
     FORCE,
@@ -97,6 +98,7 @@ class ActionEndpoints:
         job = self._context.host.snapshot().jobs.get(name)
         command = await parse_start(request, self._context.settings.scheduled_at_header, job)
         warning, refusal = await check_overlap(self._context.host, request)
+        warning = _add_warning(warning, warn_of_start(self._context.host.snapshot(), name))
         is_keyed = command.idempotency_key is not None or command.scheduled_at is not None
         if refusal is not None and not is_keyed:
             raise make_error(refusal)
@@ -107,7 +109,9 @@ class ActionEndpoints:
             started = StartedJson(started=name, run_id=str(done.detail), duplicate=done.duplicate)
             if done.idempotency_scope is not None:
                 started["idempotency_scope"] = done.idempotency_scope
-            return respond_json(started if done.duplicate else StartedJson(**started, **_add_warning(warning, done)))
+            return respond_json(
+                started if done.duplicate else StartedJson(**started, **_add_warning(warning, done.message))
+            )
         has_state = self._context.host.snapshot().state is not None
         needs_slot = job is not None and has_state and _needs_cluster_slot(job)
         # With a slot, start one run of a job at a time, because a refusal event has no run id.
@@ -121,7 +125,7 @@ class ActionEndpoints:
                 refused = await self._wait_for_refusal(name, done.detail, last_event, is_only_start=needs_slot)
         if refused is not None:
             raise make_error(refused)
-        return respond_json(StartedJson(started=name, run_id=str(done.detail), **_add_warning(warning, done)))
+        return respond_json(StartedJson(started=name, run_id=str(done.detail), **_add_warning(warning, done.message)))
 
     async def _wait_for_refusal(
         self, job: str, run_id: object, last_event: int, *, is_only_start: bool
@@ -204,9 +208,9 @@ async def rerun_batch(context: ApiContext, request: web.Request, batch: RerunJob
     return RerunBatchJson(dry_run=batch.dry_run, reruns=reruns, left_out=left_out)
 
 
-def _add_warning(overlap: StartWarningJson, done: Done) -> StartWarningJson:
-    """Add the daemon's warning about a start to the fields that warn of an overlap."""
-    text = "; ".join(each for each in (overlap.get("warning"), done.message) if each)
+def _add_warning(overlap: StartWarningJson, warning: str | None) -> StartWarningJson:
+    """Add a warning about a start to the fields that warn of an overlap."""
+    text = "; ".join(each for each in (overlap.get("warning"), warning) if each)
     return overlap | {"warning": text} if text else overlap
 
 
@@ -229,6 +233,8 @@ def _describe_plan(snapshot: HostSnapshot, command: RerunOccurrence, done: Done,
         warnings.append(repeats)
     if hidden := list_hidden_descendants(snapshot, command.job):
         warnings.append(f"it may also start {', '.join(hidden)}, which your token does not reach")
+    if window := warn_of_start(snapshot, command.job):
+        warnings.append(window)
     if warnings:
         plan["warning"] = "; ".join(warnings)
     return plan

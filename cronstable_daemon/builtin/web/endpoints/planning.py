@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from cronstable.api import Job, Schedule, ScheduleError, parse_schedule_text
 from cronstable_daemon.builtin.web.documents import ical, planning
 from cronstable_daemon.builtin.web.documents.jobs import describe_job_schedule
+from cronstable_daemon.builtin.web.documents.maintenance import mark_postponed
 from cronstable_daemon.builtin.web.documents.runs import describe_decision
 from cronstable_daemon.builtin.web.server.context import ApiContext, fail_unknown_job
 from cronstable_daemon.builtin.web.server.responses import fail, fail_time, parse_number, parse_time
@@ -80,6 +81,7 @@ class ScheduleEndpoints:
             preview = planning.preview(schedule, after, count)
             if job is not None and job.schedule is schedule:
                 preview["words"] = describe_job_schedule(snapshot, job)
+                mark_postponed(preview["next"], job)
             return preview
 
         return await self._context.respond_from_thread(build)

@@ -21,6 +21,7 @@ from cronstable_daemon.builtin.web.documents.health import (
 )
 from cronstable_daemon.builtin.web.documents.job_state import add_states
 from cronstable_daemon.builtin.web.documents.jobs import describe_job
+from cronstable_daemon.builtin.web.documents.maintenance import list_window_troubles
 from cronstable_daemon.builtin.web.documents.node_load import NodeLoad
 from cronstable_daemon.builtin.web.documents.pauses import list_paused_ancestors
 from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
@@ -110,7 +111,7 @@ class QueryEndpoints:
         summary = cluster_runs.summarize_cluster(snapshot, self._context.wall, node)
         summary |= summarize_health(snapshot, node) | count_nodes(snapshot)
         summary = add_delay(summary, snapshot, self._context.wall)
-        summary["troubles"] = list_troubles(summary)
+        summary["troubles"] = [*list_window_troubles(snapshot), *list_troubles(summary)]
         return respond_json(admission.add_admission(summary, snapshot, node))
 
     @get("/jobs", "List all jobs", JobsJson, 304, 400, 404, query=(_WORDS, NODE))
