@@ -1,13 +1,16 @@
 """Merges defaults into jobs and finds where a merged value was written."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from cronstable.config.document import YamlDocument
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Json
+
+_REPLACED_LISTS: Final = ("fingerprint", "onlyOn")
+"""Sentry's ``fingerprint`` is one value. A job's ``onlyOn`` must not gain the days of that in ``defaults``."""
 
 
 def list_environment(keys: Mapping[str, Json]) -> Mapping[str, Json]:
@@ -33,7 +36,7 @@ def deep_merge(base: Mapping[str, Json], over: Mapping[str, Json]) -> dict[str, 
     """Merge ``over`` into a copy of ``base``.
 
     Mappings are merged, and None does not replace a mapping. Lists are concatenated, except that ``environment`` is
-    merged by variable name and a Sentry ``fingerprint`` is replaced.
+    merged by variable name and the ``_REPLACED_LISTS`` are replaced.
     """
     merged = dict(base)
     for key, value in over.items():
@@ -43,7 +46,7 @@ def deep_merge(base: Mapping[str, Json], over: Mapping[str, Json]) -> dict[str, 
                 merged[key] = deep_merge(below, value)
             elif value is not None:
                 merged[key] = value
-        elif isinstance(below, list) and isinstance(value, list) and key != "fingerprint":
+        elif isinstance(below, list) and isinstance(value, list) and key not in _REPLACED_LISTS:
             merged[key] = _merge_environment(below, value) if key == "environment" else [*below, *value]
         else:
             merged[key] = value

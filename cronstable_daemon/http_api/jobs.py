@@ -172,6 +172,7 @@ class JobExtrasJson(_Except, total=False):
     runner: Public[str]
     priority: Public[str]
     onNodes: Public[list[str]]
+    onlyOn: Public[list[str]]
     clusterPolicy: Public[Annotated[str, one_of("Leader", "PreferLeader", "EveryNode")]]
     clusterOwner: Public[str | None]
     concurrencyScope: Public[str]

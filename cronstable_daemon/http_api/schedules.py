@@ -23,6 +23,7 @@ class CalendarEntryJson(TypedDict):
     calendar: Public[str]
     label: Public[str]
     span: Public[str]
+    only_on: NotRequired[Public[bool]]
 
 
 class ExcludedJson(TypedDict):

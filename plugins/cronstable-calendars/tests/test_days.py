@@ -57,7 +57,7 @@ def test_a_mistake_gets_its_place_and_a_remedy(load_calendar, calendar, path, me
         ("2026-01-01, 2027-01-31", None),
         ("2027-01-01..2027-01-30", "is about to run out: its last date is 2027-01-30"),
         ("2026-11-30", "has run out: its last date is 2026-11-30"),
-        ("", "has no dates, so it excludes nothing"),
+        ("", "has no dates"),
     ],
 )
 def test_dates_that_run_out_are_a_warning(load_calendar, dates, warning):

@@ -36,6 +36,18 @@ def with_calendar(setup, *ranges, **keys):
     return fleet
 
 
+def with_only_on(setup, *ranges, **keys):
+    """Return a fleet whose job has the same times as that of ``with_calendar``."""
+    edges = [-600, *(edge for each in ranges for edge in each), 86_400]
+    calendars = closed(*zip(edges[::2], edges[1::2], strict=True))
+    fleet = Fleet(job({"every": "1m"}, onlyOn=["closed"], **keys), calendars=calendars, **SETUPS[setup])
+    fleet.plugins = add_ranges(fleet.plugins)
+    return fleet
+
+
+each_key = pytest.mark.parametrize("make_fleet", [with_calendar, with_only_on])
+
+
 def starts(fleet):
     return [None if start.at is None else start.at - DUE for start in fleet.starts]
 
@@ -91,10 +103,11 @@ def test_catch_up_runs_a_missed_single_time_once(setup):
 
 @pytest.mark.rotate("setup")
 @each_setup
-def test_excluded_times_are_neither_run_nor_late_nor_caught_up(setup):
+@each_key
+def test_excluded_times_are_neither_run_nor_late_nor_caught_up(setup, make_fleet):
     async def scenario():
         keys = {"onMissed": "run-all", "sla": {"lateAfterSeconds": 20}, "onLate": REPORT}
-        async with with_calendar(setup, (60, 180), (300, 600), **keys).running() as fleet:
+        async with make_fleet(setup, (60, 180), (300, 600), **keys).running() as fleet:
             node = await fleet.start()
             await fleet.wait_until(190)
             await node.stop()
@@ -144,10 +157,11 @@ def test_removing_past_dates_does_not_catch_them_up(setup, how):
     run_virtual(scenario)
 
 
-def test_excluded_time_does_not_count_towards_a_missing_success():
+@each_key
+def test_excluded_time_does_not_count_towards_a_missing_success(make_fleet):
     async def scenario():
         keys = {"sla": {"maxTimeSinceSuccessSeconds": 200}, "onLate": REPORT}
-        async with with_calendar("alone", (90, 3690), **keys).running() as fleet:
+        async with make_fleet("alone", (90, 3690), **keys).running() as fleet:
             await fleet.start()
             await fleet.wait_until(100)
             fleet.failing = {each["name"] for each in fleet.jobs}

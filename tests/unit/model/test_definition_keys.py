@@ -36,7 +36,7 @@ memoryLimit monitor.fail monitor.log monitor.method monitor.proxyFromEnvironment
 monitor.untilRepaired monitor.url.fromEnvVar monitor.url.fromFile monitorResources monitorResources.enabled
 monitorResources.history monitorResources.interval name onFailure.retry.backoffMultiplier
 onFailure.retry.exceptExitCodes onFailure.retry.initialDelay onFailure.retry.jitter onFailure.retry.maximumDelay
-onFailure.retry.maximumRetries onLeaseLost onMissed onNodes onPaused onUnfinishedClaim onlyIfLastSucceeded
+onFailure.retry.maximumRetries onLeaseLost onMissed onNodes onPaused onUnfinishedClaim onlyIfLastSucceeded onlyOn
 outputAsMessage params.*.choices params.*.default params.*.description params.*.secret pool priority
 redactArchivedSecrets report.apprise.maskSecrets report.apprise.timeout report.apprise.url.fromEnvVar
 report.apprise.url.fromFile report.mail.from report.mail.html report.mail.maskSecrets report.mail.password.fromEnvVar

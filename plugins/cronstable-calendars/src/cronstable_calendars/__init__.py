@@ -34,7 +34,7 @@ HOLIDAYS: Final[JsonSchema] = {
 ICAL: Final[JsonSchema] = {
     "$id": _ID.format("ical"),
     "title": "calendars.*.ical",
-    "description": "The path of an iCalendar file, relative to the configuration file. Its events are excluded.",
+    "description": "The path of an iCalendar file, relative to the configuration file. Each event is an entry.",
     "type": "string",
     "minLength": 1,
     "examples": ["change-freeze.ics"],

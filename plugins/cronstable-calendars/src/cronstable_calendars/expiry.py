@@ -27,7 +27,7 @@ def check_expiry(last: date | None, context: CalendarContext, remedy: str) -> tu
     """Return an advisory if ``last`` is missing, past, or at most ``NOTICE`` away."""
     today = get_today(context)
     if last is None:
-        state = "has no dates, so it excludes nothing"
+        state = "has no dates"
     elif last < today:
         state = f"has run out: its last date is {last}"
     elif last - today <= NOTICE:
