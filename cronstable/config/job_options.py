@@ -20,6 +20,7 @@ from cronstable.config.validation.accounts import check_accounts, is_other_user
 from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.run_results import check_output_texts, check_skip_codes, has_exit_codes
 from cronstable.config.validation.secrets import check_secret_file
+from cronstable.config.validation.zone_names import check_known_zone, explain_unknown_zone
 from cronstable.config.zones import find_local_zone, find_zone
 from cronstable.model.finding import Problem, ProblemKind, Severity
 from cronstable.model.job import JobOptions, Json, get_alert_policy
@@ -204,9 +205,8 @@ class OptionsBuilder(Struct):
                 self._zones[name] = find_zone(name)
             zone = self._zones[name]
             if zone is not None:
-                return zone, []
-            hint = "write a name of the IANA database such as Europe/Berlin, or UTC"
-            return UTC, [Problem(("timezone",), f"unknown timezone `{name}`", hint=hint)]
+                return zone, check_known_zone(name)
+            return UTC, [explain_unknown_zone(name)]
         if options.utc:
             return UTC, []
         self._local = self._local or find_local_zone(self.environ)

@@ -83,6 +83,11 @@ _CHANGES_LOOKUP: Final = re.compile(
     r"""PATH=|\(\s*\)|\(\(|\[\[|(^|[\s;&|({'"])(\.|source|eval|case|function|alias|-\w*l\w*c|sh -l|--login)\s"""
 )
 """Matches a command in which a name may be something else than a program on the job's PATH."""
+_CHANGES_DIRECTORY: Final = r"cd|pushd|source|\.|eval|git|make|tar|unzip|.* (-C|--chdir|--directory|--project)(=\S*)?"
+"""Matches a command after which the directory may be another one, or have other files."""
+_KEEPS_DIRECTORY: Final = rf"{_KEEPS_PATH}|env|time|(bundle|pyenv) exec|(poetry|pipenv|uv) run"
+_INTERPRETER: Final = r"(python|pypy|perl|ruby|php)[\d.]*|(ba|da)?sh|node(?= \S+\.[cm]?js)"
+_RELATIVE_FILE: Final = re.compile(r"[\w.][\w.+@/-]*")
 _RELEASE: Final = re.compile(r"/releases/[^/\s]+")
 """Matches the folder that tools such as Capistrano and Deployer create for each deployment."""
 _LITERAL_NAME: Final = re.compile(r"/[\w.+@/ -]+|(?!(break|continue|return|shift|disown|popd|getopts)$)\w[\w.+-]*")
@@ -116,6 +121,28 @@ def list_needs(text: str) -> list[str]:
         if not _is_test(command):
             written.update(command[1:])
     return list(dict.fromkeys(needs))
+
+
+def find_relative_program(text: str) -> str | None:
+    """Return the first program or script that a command certainly takes from the directory in which it starts."""
+    written = set[str]()  # An earlier command may have created any of its arguments.
+    for command in split_commands(text):
+        is_script = False
+        for words in _unwrap(command, 0):
+            if _is_test(words):
+                return None  # The author knows that a file may be missing.
+            name = words[0]
+            if (is_script or "/" in name) and _RELATIVE_FILE.fullmatch(name) and name not in written:
+                return name
+            if _match_start(_CHANGES_DIRECTORY, words):
+                return None
+            launched = _find_launched(words)
+            if launched and not _match_start(f"{_KEEPS_DIRECTORY}|{_INTERPRETER}", words):
+                break
+            # After an option, the word may be a module, as in `python -m app.tasks`.
+            is_script = _match_start(_INTERPRETER, words) > 0 and words[1:2] == launched[:1]
+        written.update(command[1:])
+    return None
 
 
 def split_commands(text: str) -> list[list[str]]:

@@ -13,7 +13,7 @@ from cronstable.cron.compiled import NO_LINE, CompiledLine, DayMatch, compile_li
 from cronstable.cron.exclusions import Exclusion, NamedCalendar, Outside
 from cronstable.cron.fields import COLUMNS, MAX_LENGTH, FieldError, resolve_hash, shorten
 from cronstable.cron.interval import Interval
-from cronstable.cron.lint import Remark, find_mistakes, format_line, lint_schedule
+from cronstable.cron.lint import Remark, find_mistakes, format_line, is_valid, lint_schedule
 
 NICKNAMES: Mapping[str, str] = {
     "@yearly": "0 0 1 1 *",
@@ -398,6 +398,11 @@ def _explain_whole(expression: str) -> FieldError | None:
             name = zone[1] or zone[2]
             hint = f"write `timezone: {name}` on the job, or CRON_TZ={name} on its own line in a crontab"
             return FieldError("columns", "a time zone is not part of the schedule", hint)
+    if expression.strip().startswith("cron("):
+        return FieldError("columns", "cron( ) belongs only in EventBridge", "write the six columns without it")
+    if found := re.fullmatch(r"rate\(([1-9][0-9]{0,3}) (minute|hour|day)s?\)", " ".join(words)):
+        hint = f"write `schedule: {{every: {found[1]}{found[2][0]}}}` in a YAML job"
+        return FieldError("columns", "rate( ) belongs only in EventBridge", hint)
     if (nickname := f"@{expression.strip().lower()}") in ("@reboot", "@manual", *NICKNAMES):
         return FieldError("columns", "this is not a cron expression", f'write "{nickname}"')
     if mapping := _suggest_mapping(" ".join(words).lower()):
@@ -415,7 +420,7 @@ def _to_schedule_error(error: FieldError, expression: str, job_name: str) -> Sch
     error = _explain_whole(expression) or error
     hint = error.hint
     words = expression.split()
-    if len(words) == 6 and "?" in (words[3], words[5]):
+    if len(words) == 6 and "?" in (words[3], words[5]) and is_valid([*words, "*"]):
         hint = f"Quartz begins with the seconds, and here seconds need seven columns: {' '.join(words)} *"
     elif len(words) == 6 and error.column in COLUMNS:
         seconds = "the sixth column is the year, seconds need seven columns"

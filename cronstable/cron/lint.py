@@ -9,13 +9,26 @@ from msgspec import Struct
 
 from cronstable.cron.clock_changes import ClockChange, find_changes
 from cronstable.cron.compiled import MONTH_LENGTHS, CompiledLine
-from cronstable.cron.fields import COLUMN_BOUNDS, COLUMNS, WEEKDAYS, ColumnName, list_values, parse_field
+from cronstable.cron.fields import (
+    COLUMN_BOUNDS,
+    COLUMNS,
+    WEEKDAYS,
+    ColumnName,
+    FieldError,
+    list_values,
+    parse_field,
+    resolve_hash,
+)
 from cronstable.cron.phrases import describe_days, join_words, needs_both_days
 
 _SAMPLE_YEAR = 2036
 """The year checked for clock changes. It is late enough for most zones to follow their permanent rule."""
+_PLAINLY_RIGHT = re.compile(r"@\w+|[\w,-]+ [\w,*-]+ (?:\* [\w,*-]+ [\w,*#-]+|[\w,-]+ [\w,*-]+ \*)", re.ASCII)
+"""Five columns with a fixed minute, no step and at most one day column. Most lines are spared all checks."""
 _STEP = re.compile(r"(?P<range>[^/]+)/(?P<step>\d+)", re.ASCII)
 _WEEKDAY_NUMBER = re.compile(r"(?<![/#0-9])[0-7](?![0-9])")
+_WEEKS = {1: "{}#1", 8: "{}#2", 15: "{}#3", 22: "{}#4", 25: "L{}"}
+"""The form for a weekday within the seven days from each of these days of the month."""
 
 
 class Lintable(Protocol):
@@ -48,19 +61,20 @@ class Remark(Struct, frozen=True):
 
 def lint_schedule(schedule: Lintable) -> Iterator[Remark]:
     """Yield all remarks about a cron line, most serious first."""
-    for check in (_check_six_columns, _check_days, _check_short_months, _check_minutes):
+    yield from find_mistakes(schedule)
+    for check in (_check_days, _check_short_months, _check_dst):
         yield from map(Remark, check(schedule))
-    yield from _check_quartz_weekdays(schedule)
-    yield from _check_steps(schedule)
-    yield from map(Remark, _check_dst(schedule))
 
 
 def find_mistakes(schedule: Lintable) -> Sequence[Remark]:
     """Return the remarks about a cron line that validation reports."""
-    text = schedule.text
-    if "/" not in text and "?" not in text and text.count(" ") != 5:
+    if _PLAINLY_RIGHT.fullmatch(schedule.text):
         return ()
-    return [*map(Remark, _check_six_columns(schedule)), *_check_quartz_weekdays(schedule), *_check_steps(schedule)]
+    # If the columns are shifted, any other advice would be about the wrong ones.
+    if shifted := [*_check_six_columns(schedule)]:
+        return [*shifted, *_check_steps(schedule)]
+    checks = (_check_stars, _check_nth_weekday, _check_quartz_weekdays, _check_steps)
+    return [remark for check in checks for remark in check(schedule)]
 
 
 def format_line(columns: Sequence[str]) -> str:
@@ -79,13 +93,82 @@ def get_zone_name(schedule: Lintable) -> str:
     return str(getattr(schedule.zone, "key", None) or schedule.zone)
 
 
-def _check_six_columns(schedule: Lintable) -> Iterator[str]:
+def is_valid(columns: Sequence[str]) -> bool:
+    """Return True if each of seven columns can be parsed."""
+    try:
+        for name, text in zip(COLUMNS, columns, strict=True):
+            parse_field(name, resolve_hash(name, text, ""))
+    except FieldError:
+        return False
+    return True
+
+
+def _get_written(schedule: Lintable) -> list[str]:
+    """Return the seven columns with ``H`` as it is written, so that a hint keeps it."""
     words = schedule.text.split()
-    if len(words) == 6 and words[5] == "*":
-        yield (
-            "six columns that look as if they began with seconds: here the first is the minute and the sixth the year; "
-            f"with seconds the line has seven columns: {schedule.text} *"
+    columns = list(schedule.columns)
+    if len(words) > 1:
+        first = 0 if len(words) == 7 else 1
+        columns[first : first + len(words)] = words
+    return columns
+
+
+def _check_six_columns(schedule: Lintable) -> Iterator[Remark]:
+    """A line such as EventBridge's ``0 12 * * ? *`` is not valid with seconds first, so it cannot mean that."""
+    words = schedule.text.split()
+    if len(words) == 6 and words[5] == "*" and is_valid([*words, "*"]):
+        message = (
+            "six columns that look as if they began with seconds: here the first is the minute and the sixth the year"
         )
+        meant, present = format_line([*words, "*"]), format_line(["0", *words])
+        yield Remark(message, f"for seconds, write {meant}; to keep its present times, write {present}")
+
+
+def _check_stars(schedule: Lintable) -> Iterator[Remark]:
+    """Find a ``*`` that was meant as "no matter when", before a column that names single times."""
+    columns, written = schedule.columns, _get_written(schedule)
+    single = next((index for index in (1, 2, 3, 5) if columns[index] not in ("*", "?")), None)
+    if single is None or not _has_single_values(COLUMNS[single], columns[single]):
+        return
+    stars = [index for index in range(min(single, 3)) if columns[index] == "*"]
+    # `0 * 1 * *` runs hourly on the 1st. Its author has thought about the time.
+    if not stars or (single > 2 and columns[1:3] != ("*", "*")):
+        return
+    unit, period = COLUMNS[stars[0]], COLUMNS[single].partition(" ")[0]
+    meant = ["0" if index in stars else text for index, text in enumerate(written)]
+    present = ["*/1" if index in stars else text for index, text in enumerate(written)]
+    hint = f"for one run in each, write {format_line(meant)}; to keep its present times, write {format_line(present)}"
+    yield Remark(f"runs in every {unit} of the {period}s that it names", hint)
+
+
+def _has_single_values(name: ColumnName, text: str) -> bool:
+    """Return False if two values are neighbours, as in ``9-17``. Such a column names a period."""
+    field = parse_field(name, text)
+    values, bounds = set(list_values(name, field)), COLUMN_BOUNDS[name]
+    wraps = name != "day of month" and {bounds.low, bounds.high} <= values
+    return not wraps and not any(value + 1 in values for value in values)
+
+
+def _check_nth_weekday(schedule: Lintable) -> Iterator[Remark]:
+    """Find ``1-7 * mon`` and Friday the 13th. Both need the two day columns at once, and cron takes either."""
+    dom, dow = schedule.columns[3], schedule.columns[5]
+    if "?" in (dom, dow) or needs_both_days(dom, dow, schedule.day_match):
+        return
+    days = list_values("day of month", parse_field("day of month", dom))
+    weekdays = list_values("day of week", parse_field("day of week", dow))
+    has_range = any(day + 1 in days and day + 2 in days for day in days)
+    if not (has_range and weekdays) and (days, weekdays) != ([13], [5]):
+        return
+    written = _get_written(schedule)
+    message = f"both day columns are restricted, either one is enough: {describe_days(dom, dow, both=False)}"
+    starts = days[::7]
+    are_weeks = days == [start + n for start in starts for n in range(7)] and _WEEKS.keys() >= set(starts)
+    if are_weeks and len(weekdays) == 1:
+        column = ",".join(_WEEKS[start].format(WEEKDAYS[weekdays[0]][:3].lower()) for start in starts)
+        meant = format_line([*written[:3], "*", written[4], column, written[6]])
+    else:
+        meant = f'`schedule: {{cron: "{schedule.text}", dayMatch: all}}`'
+    yield Remark(message, f"for the days that match both, write {meant}; for either, write two schedules")
 
 
 def _check_quartz_weekdays(schedule: Lintable) -> Iterator[Remark]:
@@ -105,7 +188,7 @@ def _check_quartz_weekdays(schedule: Lintable) -> Iterator[Remark]:
 
 def _check_days(schedule: Lintable) -> Iterator[str]:
     dom, dow = schedule.columns[3], schedule.columns[5]
-    if dom in ("*", "?") or dow in ("*", "?"):
+    if dom in ("*", "?") or dow in ("*", "?") or any(_check_nth_weekday(schedule)):
         return
     both = needs_both_days(dom, dow, schedule.day_match)
     words = describe_days(dom, dow, both=both)
@@ -124,12 +207,6 @@ def _check_short_months(schedule: Lintable) -> Iterator[str]:
     without = [month for month in months if days[0] > MONTH_LENGTHS[month - 1]]
     if without and len(without) < len(months):
         yield f"months without a day {days[0]} are skipped; L is the last day of every month"
-
-
-def _check_minutes(schedule: Lintable) -> Iterator[str]:
-    minute, hour = schedule.columns[1], schedule.columns[2]
-    if minute == "*" and not hour.startswith("*"):
-        yield f"runs in every minute of the hours it names; for once an hour write 0 {hour} in the first two columns"
 
 
 def _check_steps(schedule: Lintable) -> Iterator[Remark]:

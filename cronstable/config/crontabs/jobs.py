@@ -11,6 +11,7 @@ from dataclasses import replace
 from datetime import tzinfo
 from functools import cached_property
 
+from cronstable.config.crontabs.programs import check_program
 from cronstable.config.crontabs.reader import (
     AT_EACH_START,
     CAPTURE_STDOUT,
@@ -167,6 +168,8 @@ class CrontabJobs:
                 "}`", "}` in a YAML job"
             )
             self._report(line.number, remark.message, hint, Severity.NOTE if remark.is_note else Severity.ADVISORY)
+        if (problem := check_program(job, self._options.environ.get("HOME"))) is not None:
+            self._findings.add_problem(problem, self._file, line.number, 1, "cronstable")
         if job.options.timezone is None and job.schedule.timed and self._unknown_tz is not None:
             message = f"TZ={self._unknown_tz} is not an IANA time zone, so the times of this crontab do not follow it"
             hint = "write a line such as CRON_TZ=Europe/Berlin or CRON_TZ=UTC above"

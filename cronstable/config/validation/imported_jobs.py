@@ -136,21 +136,22 @@ def _list_missing(job: Job) -> Iterator[tuple[str, str]]:
     directory = options.working_directory or ""
     if isinstance(options.user, str) and directory.partition("/")[0] == "~":
         directory = f"~{options.user}{directory[1:]}"
-    if _is_missing(directory := os.path.expanduser(directory)):
+    if is_missing(directory := os.path.expanduser(directory)):
         yield "workingDirectory", f"the directory {directory}"
-    if isinstance(job.command, str) and _is_missing(options.shell):
+    if isinstance(job.command, str) and is_missing(options.shell):
         yield "shell", f"the shell {options.shell}"
     search_path = "" if options.env_file else dict(options.environment).get("PATH", "")
     text = job.command if isinstance(job.command, str) else shlex.join(job.command)
     for name in list_needs(text):
         if os.path.isabs(name):
-            if _is_missing(name):
+            if is_missing(name):
                 yield "command", name
-        elif all(_is_missing(os.path.join(folder, name)) for folder in search_path.split(":")):
+        elif all(is_missing(os.path.join(folder, name)) for folder in search_path.split(":")):
             yield "command", f"the program {name}"
 
 
-def _is_missing(path: str) -> bool:
+def is_missing(path: str) -> bool:
+    """Return True if an absolute path certainly does not exist."""
     return os.path.isabs(path) and not check_in_time(_may_exist, path)
 
 

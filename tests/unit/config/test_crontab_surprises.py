@@ -83,7 +83,7 @@ def test_a_shared_zone_wins_over_the_default(load_files, shared, switch, hour):
     ],
 )
 def test_the_working_directory(read, line, environ, directory, in_home, says):
-    config, messages = read(f"{line}\n@daily ./nightly.sh", HOME="/usr", **environ)
+    config, messages = read(f"{line}\n@daily nightly.sh", HOME="/usr", **environ)
     options = config.jobs[0].options
     assert (options.working_directory, options.starts_in_home) == (directory, in_home)
     assert says in messages if says else not messages
