@@ -21,7 +21,7 @@ from importlib.metadata import Distribution, distributions
 from pathlib import Path
 
 REPO = Path(__file__).resolve().parents[1]
-DEFAULT_PLUGINS = ("fs", "logs", "flow", "notify-webhook")
+DEFAULT_PLUGINS = ("fs", "logs", "flow", "calendars", "notify-webhook")
 SERVICE_CONFIG = Path("/etc/cronstable.d")
 UNIT = Path("/etc/systemd/system/cronstable.service")
 NEEDRESTART_EXEMPTION = Path("/etc/needrestart/conf.d/cronstable.conf")

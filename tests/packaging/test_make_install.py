@@ -61,7 +61,7 @@ def run_python_of(environment):
 @pytest.mark.parametrize(
     ("variables", "installed"),
     [
-        ({}, ". flow fs logs notify-webhook"),
+        ({}, ". calendars flow fs logs notify-webhook"),
         ({"PLUGINS": ""}, "."),
         ({"PLUGINS": "cronstable-ssh, logs", "EXTRAS": "s3,sentry", "PACKAGES": "./x"}, ".[sentry] logs[s3] ssh ./x"),
     ],
