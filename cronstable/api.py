@@ -113,6 +113,7 @@ lazy from cronstable.model.policies import ClusterPolicy as ClusterPolicy
 lazy from cronstable.model.policies import ConcurrencyPolicy as ConcurrencyPolicy
 lazy from cronstable.model.policies import FailsWhen as FailsWhen
 lazy from cronstable.model.policies import OnMissed as OnMissed
+lazy from cronstable.model.printable import format_span as format_span
 lazy from cronstable.model.printable import is_printable as is_printable
 lazy from cronstable.model.printable import strip_controls as strip_controls
 lazy from cronstable.model.redaction import list_secret_parts as list_secret_parts

@@ -84,8 +84,11 @@ def format_present(facts: JobFacts) -> Iterator[str]:
         yield f"{job} is paused by the maintenance window {window['window']} until {until}."
     if entry.get("health") == "stuck":
         yield f"{job} is stuck: {to_object(entry.get('incident')).get('skip_detail')}."
-    if breaches := to_rows(to_object(entry.get("sla")).get("breaches")):
+    sla = to_object(entry.get("sla"))
+    if breaches := to_rows(sla.get("breaches")):
         yield f"{job} is late: {'; '.join(map(_format_breach, breaches))}."
+    elif (late_at := sla.get("late_at")) and require_time(late_at) <= facts.now:
+        yield f"{job} is late since {facts.format_time(late_at)}: {sla.get('late_text')}."
     if retry := format_retry(entry, facts.now):
         yield f"{job} is retrying: {retry}."
     if cause := entry.get("health_note"):

@@ -28,6 +28,7 @@ from cronstable_daemon.builtin.web.documents.job_state import add_states
 from cronstable_daemon.builtin.web.documents.jobs import describe_job_parts
 from cronstable_daemon.builtin.web.documents.maintenance import find_next_postponement
 from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
+from cronstable_daemon.builtin.web.documents.sla import find_first_breach
 from cronstable_daemon.builtin.web.limits.details import hide_details
 from cronstable_daemon.builtin.web.server.responses import CachedBody, compute_etag
 from cronstable_daemon.builtin.web.server.routes import JSON
@@ -84,6 +85,7 @@ class JobsDocument:
             _get_repair_inputs(snapshot),
             _get_cluster_inputs(snapshot),
             _get_shared_inputs(snapshot),
+            wall // 60,  # A pause that begins and ends between two requests changes only `sla.late_at`.
         )
         async with self._lock:
             # Jobs are compared by identity, because equal mappings can differ in order.
@@ -202,6 +204,7 @@ def _collect_inputs(snapshot: HostSnapshot, job: Job) -> object:
         name in snapshot.reboot_pending,
         name in snapshot.queued,
         has_schedule_ended,
+        find_first_breach(snapshot, job),
         snapshot.maintenance.get(name),
         find_next_postponement(snapshot, job),
         snapshot.election_configured,

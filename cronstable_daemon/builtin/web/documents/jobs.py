@@ -10,8 +10,6 @@ from cronstable.api import (
     HostSnapshot,
     Job,
     JobHistory,
-    Json,
-    Lateness,
     Outcome,
     Pause,
     RowKind,
@@ -28,6 +26,7 @@ from cronstable_daemon.builtin.web.documents.runs import (
     describe_run,
     sum_resources,
 )
+from cronstable_daemon.builtin.web.documents.sla import describe_sla
 from cronstable_daemon.http_api.jobs import (
     CountdownJson,
     JobExtrasJson,
@@ -37,7 +36,6 @@ from cronstable_daemon.http_api.jobs import (
     ParamJson,
     PastOutcomeJson,
     PauseStateJson,
-    SlaJson,
     SlotJson,
 )
 
@@ -201,7 +199,7 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> JobExtrasJson
         entry["muted"] = describe_pause(mute)
     limits = options.raw.get("sla")
     if isinstance(limits, dict):
-        entry["sla"] = _describe_sla(limits, snapshot.late.get(job.name, ()))
+        entry["sla"] = describe_sla(snapshot, job, limits)
     if options.on_nodes:
         entry["onNodes"] = [*options.on_nodes]
     if options.calendars:
@@ -255,19 +253,3 @@ def _describe_placement(snapshot: HostSnapshot, job: Job) -> JobExtrasJson:
         owners = view.available_owners if policy is ClusterPolicy.PREFER_LEADER else view.owners
         entry["clusterOwner"] = hrw_owner(job.name, owners)
     return entry
-
-
-def _describe_sla(limits: dict[str, Json], late: Sequence[Lateness]) -> SlaJson:
-    return {
-        "thresholds": limits,
-        "state": "late" if late else "ok",
-        "breaches": [
-            {
-                "check": breach.check,
-                "since": format_time(breach.since),
-                "observed_seconds": round_figure(breach.observed),
-                "threshold_seconds": breach.threshold,
-            }
-            for breach in late
-        ],
-    }
