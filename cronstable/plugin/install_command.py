@@ -18,7 +18,10 @@ from cronstable import __version__
 
 _BUILD_NOTE: Final = " ('make dist' in a checkout builds that file)"
 _IMAGE_ARGUMENTS: Final = "image-arguments"
-"""The file in the image's environment that has a line ``NAME=VALUE`` for each of its build arguments."""
+"""The file in the image's environment that has a line ``NAME=VALUE`` for each of its build arguments.
+
+``BUILD`` has the options that name the image and its Dockerfile, unless those are the usual ones.
+"""
 _PLUGINS: Final = "PLUGINS="
 
 
@@ -64,7 +67,8 @@ def _format_image_build(plugin: str, environment: str) -> str | None:
         return None
     names = [*arguments.get("PLUGINS", "").replace(",", " ").split(), plugin.removeprefix("cronstable-")]
     extras = ["--build-arg", f"EXTRAS={arguments['EXTRAS']}"] if arguments.get("EXTRAS") else []
-    return shlex.join(["docker", "build", "-t", "cronstable", ".", *extras, "--build-arg", _PLUGINS + " ".join(names)])
+    options = arguments.get("BUILD", "-t cronstable").split()
+    return shlex.join(["docker", "build", *options, ".", *extras, "--build-arg", _PLUGINS + " ".join(names)])
 
 
 def _format_make_install(plugin: str, environment: Path, host: Distribution | None) -> str:

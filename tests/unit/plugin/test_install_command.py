@@ -51,10 +51,11 @@ def test_environments_without_pip_get_their_own_installer(tmp_path, file, text, 
 @pytest.mark.parametrize(
     ("arguments", "options"),
     [
-        ("PLUGINS=\nEXTRAS=\n", "--build-arg 'PLUGINS=kv flow'"),
+        ("PLUGINS=\nEXTRAS=\n", "-t cronstable . --build-arg 'PLUGINS=kv flow'"),
+        ("PLUGINS=\nEXTRAS=\nBUILD=-t other -f Other\n", "-t other -f Other . --build-arg 'PLUGINS=kv flow'"),
         (
             "PLUGINS=fs, logs\nEXTRAS=sentry,otel\n",
-            "--build-arg EXTRAS=sentry,otel --build-arg 'PLUGINS=fs logs kv flow'",
+            "-t cronstable . --build-arg EXTRAS=sentry,otel --build-arg 'PLUGINS=fs logs kv flow'",
         ),
     ],
 )
@@ -62,7 +63,7 @@ def test_an_image_is_built_again_with_its_arguments_and_the_missing_plugins(tmp_
     (tmp_path / "bin").mkdir()
     (tmp_path / "image-arguments").write_text(arguments)
     commands = [format_install_command(f"cronstable-{name}", None, f"{tmp_path}/bin/python") for name in ("kv", "flow")]
-    assert merge_install_commands(commands) == f"docker build -t cronstable . {options}"
+    assert merge_install_commands(commands) == f"docker build {options}"
 
 
 def test_make_install_is_repeated_with_its_prefix_and_plugins(tmp_path):

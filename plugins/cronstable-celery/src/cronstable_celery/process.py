@@ -22,7 +22,8 @@ BATCH_SIZE: Final = 100
 MAX_REPLY_BYTES: Final = 1 << 27
 
 # Without -P, a celery.py in the working directory would hide the library.
-_COMMAND: Final = (sys.executable, "-P", "-m", "cronstable_celery.client")
+# -I implies -P. An isolated daemon runs beside another Python, whose PYTHONHOME and PYTHONPATH would break the client.
+_COMMAND: Final = (sys.executable, "-I" if sys.flags.isolated else "-P", "-m", "cronstable_celery.client")
 
 
 class _Call(Struct, eq=False):
