@@ -128,6 +128,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.job_set_snapshots.wake,
             parts.downtime_detector.wake,
             parts.log_gap_detector.wake,
+            parts.catch_up.wake,
             parts.claims_driver.load,
             parts.retry_manager.follow_reload,
             parts.admission_controller.load,

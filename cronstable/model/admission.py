@@ -20,6 +20,9 @@ MAX_WAITING_PER_JOB: Final = 300
 WAIT_BYTES: Final = 80 * 1024
 """The bytes for waiting occurrences in a claim log that must fit into a Kubernetes Lease."""
 WAIT_BYTES_IN_LARGE_LOG: Final = 4 * 1024 * 1024
+BACKLOG_BYTES: Final = 24 * 1024
+"""The same for the backlog of ``onMissed`` and of maintenance windows."""
+BACKLOG_BYTES_IN_LARGE_LOG: Final = 1024 * 1024
 GROUP_SHARE: Final = 8
 """A wait group may take this many times the bytes that are still free, so it always leaves some for other groups."""
 MAX_REASON_LENGTH: Final = 300

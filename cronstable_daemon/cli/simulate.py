@@ -1,5 +1,6 @@
 """``cronstable simulate``, which runs the configured jobs on simulated nodes in virtual time."""
 
+import dataclasses
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -11,6 +12,7 @@ lazy from rich.console import Console
 lazy from rich.table import Table
 lazy from rich.text import Text
 
+from cronstable.model.maintenance import NO_WINDOWS
 from cronstable.model.printable import format_count
 from cronstable.plugin.descriptors import Capability
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG, FAILED, OK, USAGE
@@ -188,7 +190,8 @@ def _build_setup(config: Config, backend: str | None) -> Setup:
     limit = given.get("limit")
     window = given.get("window")
     return Setup(
-        jobs=config.jobs,
+        # The simulator has no catch-up that would start what a window postpones.
+        jobs=tuple(dataclasses.replace(job, windows=NO_WINDOWS) for job in config.jobs),
         rules=config.rules,
         backend=chosen,
         ttl=_get_ttl(section, chosen if configured in BACKENDS else configured),

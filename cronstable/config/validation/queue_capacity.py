@@ -7,7 +7,13 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Final
 
-from cronstable.model.admission import GROUP_SHARE, WAIT_BYTES, WAIT_BYTES_IN_LARGE_LOG
+from cronstable.model.admission import (
+    BACKLOG_BYTES,
+    BACKLOG_BYTES_IN_LARGE_LOG,
+    GROUP_SHARE,
+    WAIT_BYTES,
+    WAIT_BYTES_IN_LARGE_LOG,
+)
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
@@ -18,9 +24,6 @@ _BYTES_BESIDE_NAME: Final = 31
 """The bytes that a wait with a deadline takes in the claim log, besides the job's name."""
 _BACKLOG_BYTES_BESIDE_NAME: Final = 29
 """The same for a backlog of one time."""
-BACKLOG_BYTES: Final = 24 * 1024
-"""The bytes for the backlog in a claim log that must fit into a Kubernetes Lease."""
-BACKLOG_BYTES_IN_LARGE_LOG: Final = 1024 * 1024
 
 
 def get_backlog_bytes(election: Collection[Capability]) -> int:

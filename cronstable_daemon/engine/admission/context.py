@@ -34,7 +34,9 @@ class AdmissionContext(Protocol):
     def list_job_runs(self, job: str) -> Iterable[RunKey]: ...
     @property
     def node(self) -> str: ...
-    def find_pause_end(self, job: Job) -> float | None: ...
+    def find_pause_end(self, job: Job) -> float | None:
+        """Return the end of the pause or the maintenance window in which the job cannot start now."""
+
     def watch_pauses(self, on_change: Callable[[], None]) -> None: ...
     def is_own(self, job: Job) -> bool:
         """Return True if no election decides which node runs the job."""
@@ -87,7 +89,10 @@ class DaemonAdmissionContext:
         return self._loaded.node
 
     def find_pause_end(self, job: Job) -> float | None:
-        return None if self._pauses.check(job) is None else self._pauses.active[job.name].until
+        if (pause := self._pauses.find(job.name)) is not None:
+            return pause.until
+        span = self._gate.find_window(job)
+        return None if span is None else span.end
 
     def watch_pauses(self, on_change: Callable[[], None]) -> None:
         self._pauses.watch(on_change)

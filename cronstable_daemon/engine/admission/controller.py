@@ -99,13 +99,16 @@ class AdmissionController(RunObserver):
         return may_wait or (self.queue.elsewhere.may_run(job) and not self.logged.needs_log(attempt))
 
     def is_paused(self, job: Job) -> bool:
-        """Return True if the job is paused now."""
+        """Return True if a pause or a maintenance window holds the job now."""
         return self._daemon.find_pause_end(job) is not None
 
     def _find_host_wait(self, waiter: Waiter) -> Admission | None:
         """Return a wait if the job is paused, or if the attempt's stored wait cannot be deleted now."""
-        if (until := self._daemon.find_pause_end(waiter.request.job)) is not None:
-            return Admission.wait(Reason.PAUSED.clause, ask_at=until)
+        job = waiter.request.job
+        if (until := self._daemon.find_pause_end(job)) is not None:
+            span = job.windows.pausing.find_span(self._claims.wall)
+            reason = Reason.MAINTENANCE if span is not None and span.end == until else Reason.PAUSED
+            return Admission.wait(reason.clause, ask_at=until)
         if self._stored.is_stuck(waiter.key):
             now = self._claims.wall
             left = None if waiter.deadline is None else max(0.0, waiter.deadline - now)
@@ -348,8 +351,12 @@ class AdmissionController(RunObserver):
         self.withdraw(attempt)
         if refusal is None or not attempt.can_wait or self._claims.uses_log_for(attempt.job):
             attempt.finish(refusal)
-        elif refusal.verdict is Verdict.DEFER and refusal.reason in (Reason.PAUSED, Reason.STOPPING):
-            # The pause or the stop came between its admission and its spawn.
+        elif refusal.verdict is Verdict.DEFER and refusal.reason in (
+            Reason.PAUSED,
+            Reason.MAINTENANCE,
+            Reason.STOPPING,
+        ):
+            # The pause, the window or the stop came between its admission and its spawn.
             self._wait(attempt, decision, proceed)
         elif _is_lost(attempt, refusal, has_waited=has_waited):
             self._refuse(attempt, Decision(Verdict.SKIP, Reason.WAIT_ABANDONED))

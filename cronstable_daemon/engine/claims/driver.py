@@ -10,7 +10,7 @@ import anyio
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.config.validation.queue_capacity import get_wait_bytes
+from cronstable.config.validation.queue_capacity import get_backlog_bytes, get_wait_bytes
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.job import Json
@@ -182,6 +182,7 @@ class ClaimsDriver:
             mode=CatchUpMode(str(settings.get("mode", "all"))),
             late_starts_at_once=limit if isinstance(limit, int) else 100,
             wait_bytes=get_wait_bytes(capabilities),
+            backlog_bytes=get_backlog_bytes(capabilities),
             runs=self._claims.runs,
         )
 

@@ -22,6 +22,8 @@ class OpenGaps:
 
     def __init__(self, claims: ClaimLogClient) -> None:
         self._claims = claims
+        self._read: tuple[object, Mapping[str, tuple[EpochSeconds, ...]], EpochSeconds] = (None, {}, 0)
+        """The log's metadata, the backlog in it, and that backlog's newest time."""
 
     @property
     def unsettled(self) -> tuple[Gap, ...]:
@@ -74,9 +76,16 @@ class OpenGaps:
         """The logged occurrences that this leader has to catch up with ``Cause.MISSED``, by job, oldest first."""
         if (log := self._claims.open_log) is None:
             return {}
+        ledger = log.session.state.ledger
+        if self._read[0] is not ledger.metadata:
+            found = {job: times for job, times in read_backlog(ledger).items() if times}
+            self._read = (ledger.metadata, found, max(map(max, found.values()), default=0))
+        _, logged, newest = self._read
         wall = self._claims.wall
+        if newest <= wall:
+            return logged
         backlog = {}
-        for job, times in read_backlog(log.session.state.ledger).items():
+        for job, times in logged.items():
             due = tuple(at for at in times if at <= wall)
             if due:
                 backlog[job] = due
@@ -91,6 +100,18 @@ class OpenGaps:
             return False
         self._claims.wake()
         return log.session.gaps.add_to_backlog(job, times, log.session.state.ledger)
+
+    @property
+    def postponed_until(self) -> EpochSeconds:
+        """The time up to which the backlog counts as postponed by a maintenance window, or 0."""
+        session = self._claims.session
+        return 0 if session is None else session.gaps.get_postponed_until(session.state.ledger)
+
+    def mark_postponed(self, at: EpochSeconds) -> None:
+        """Have the backlog up to ``at`` logged as postponed."""
+        log = self._claims.open_log
+        if log is not None and log.session.gaps.mark_postponed(at, log.session.state.ledger):
+            self._claims.wake()
 
     def follow_catch_up(self, is_behind: Callable[[Job, EpochSeconds], bool]) -> None:
         """Have the sweep ask ``is_behind`` whether a due occurrence belongs in the backlog."""

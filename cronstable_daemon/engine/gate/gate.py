@@ -16,6 +16,7 @@ from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job, is_every_node
 from cronstable.model.job_state import judge_job
+from cronstable.model.maintenance import Span
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunKey, RunRecord, merge_rows
 from cronstable_daemon.engine.advisers import Advisers
@@ -28,10 +29,10 @@ from cronstable_daemon.model.attempt import Attempt, Cause
 class Checks(Struct, frozen=True):
     """The checks for one cause. In addition, a daemon that is stopping admits nothing.
 
-    ``ownership``: the job is enabled and not paused, and the election lets this node run it.
+    ``ownership``: the job is enabled, no pause or maintenance window holds it, and the election lets this node run it.
     ``conditions``: the job's own conditions hold. See ``Gate.check_conditions``.
     ``can_defer``: an attempt that is deferred right before its spawn is made again. Otherwise it is skipped,
-    unless it can wait for the end of a pause or for the next daemon.
+    unless it can wait for the end of a pause or a window, or for the next daemon.
     """
 
     ownership: bool
@@ -109,7 +110,7 @@ class Gate:
         due_at = at if attempt.cause is Cause.DUE else None
         decision = self.check_ownership(attempt.job, due_at)
         if self._is_delayed_by_pause(attempt, decision):
-            # The admission queue keeps it until the pause ends.
+            # The admission queue keeps it until the pause or the window ends.
             decision = self.check_leadership(attempt.job, due_at)
         if decision.verdict is Verdict.RUN and attempt.cause is Cause.MISSED and at is not None:
             return Decision(Verdict.RUN, Reason.CATCH_UP, MappingProxyType({"late_by": self._clock.now().wall - at}))
@@ -120,9 +121,10 @@ class Gate:
     def _review(self, attempt: Attempt, decision: Decision) -> Decision:
         """Let a rollout defer a due occurrence, or leave it to a peer.
 
-        An @reboot job starts although the election has changed. It is marked as run, so no other node would start it.
+        An @reboot job starts although the election has changed or a window has just begun. It is marked as run, so no
+        other node would start it.
         """
-        if attempt.cause is Cause.REBOOT and decision.reason in ELECTION_SKIPS:
+        if attempt.cause is Cause.REBOOT and decision.reason in (*ELECTION_SKIPS, Reason.MAINTENANCE):
             return Decision(Verdict.RUN, Reason.OWNER)
         if attempt.cause is not Cause.DUE or attempt.scheduled_at is None:
             return decision
@@ -171,7 +173,9 @@ class Gate:
         return self.check_conditions(attempt) or decision
 
     def _is_delayed_by_pause(self, attempt: Attempt, decision: Decision) -> bool:
-        """Return True if ``decision`` is a pause that does not skip the attempt, because it was due before."""
+        """Return True if ``decision`` is a window, or a pause that began after the attempt was due."""
+        if decision.reason is Reason.MAINTENANCE:
+            return attempt.can_wait
         if decision.reason is not Reason.PAUSED or not attempt.can_wait:
             return False
         return attempt.cause is not Cause.DUE or not self._pauses.covers(attempt.job, attempt.scheduled_at or 0)
@@ -195,11 +199,19 @@ class Gate:
         return merge_rows(len(own) + len(others), own, others) if others else own
 
     def check_ownership(self, job: Job, due_at: EpochSeconds | None = None) -> Decision:
-        """Decide whether the job is enabled, not paused, and this node's to run now."""
+        """Decide whether the job is enabled, not paused, this node's to run now, and outside its windows."""
         loaded = self.jobs.get(job.name)
         if loaded is None or not loaded.options.enabled:
             return Decision(Verdict.SKIP, Reason.DISABLED)
-        return self._pauses.check(job) or self.check_leadership(job, due_at)
+        decision = self._pauses.check(job) or self.check_leadership(job, due_at)
+        if decision.verdict is Verdict.RUN and (span := self.find_window(loaded)) is not None:
+            return explain_window(span)
+        return decision
+
+    def find_window(self, job: Job) -> Span | None:
+        """Return the maintenance windows in which the job cannot start now."""
+        windows = self.jobs.get(job.name, job).windows
+        return windows.pausing.find_span(self._clock.now().wall) if windows else None
 
     def may_start(self, job: Job) -> bool:
         """Return True if ``check_ownership`` lets the job run."""
@@ -233,6 +245,12 @@ class Gate:
 
 def _has_conditions(attempt: Attempt) -> bool:
     return CHECKS[attempt.cause].conditions and attempt.job.options.only_if_last_succeeded
+
+
+def explain_window(span: Span) -> Decision:
+    """Return the decision about a start that maintenance windows hold back."""
+    evidence = dict[str, str | int](window=span.name, since=span.start, until=span.end)
+    return Decision(Verdict.DEFER, Reason.MAINTENANCE, MappingProxyType(evidence))
 
 
 def make_final(decision: Decision) -> Decision:

@@ -31,7 +31,8 @@ from cronstable_daemon.engine.memory.recent_runs import HISTORY_LENGTH
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.missed.late_starts import LateStartQueue
-from cronstable_daemon.engine.missed.rules.missed import compute_catch_up_delay
+from cronstable_daemon.engine.missed.postponed import PostponedTimes
+from cronstable_daemon.engine.missed.rules.missed import MAX_CATCH_UP_RUNS, compute_catch_up_delay
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
 from cronstable_daemon.engine.recorder import RunRecorder
@@ -46,6 +47,8 @@ RUNS_AVERAGED: Final = 5
 """The number of recent runs whose mean duration is compared with the job's period."""
 BLOCKED_INTERVAL: Final[Seconds] = 5.0
 """How often a backlog is checked while its job is paused or belongs to another node."""
+WINDOW_INTERVAL: Final[Seconds] = 30.0
+"""How often a backlog is checked in a maintenance window. A sleep until its end would not notice a clock step."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -63,6 +66,7 @@ class CatchUp(RunObserver):
     _snapshots: JobSetSnapshots
     _checkpoints: CheckpointStore
     _late_starts: LateStartQueue
+    _postponed: PostponedTimes
     _admissions: AdmissionController
     _dispatcher: Dispatcher
     _active: ActiveRuns
@@ -80,6 +84,7 @@ class CatchUp(RunObserver):
         self._logged: Mapping[str, Sequence[EpochSeconds]] = {}  # a copy of the backlog in the log of `_term`
         self._term: OpenLog | None = None
         self._workers = 0
+        self._held = 0  # the number of jobs whose backlog waits for the end of a window
         self._open_gaps.follow_catch_up(self.is_behind)
 
     # -- the backlog --------------------------------------------------------------------------------------------------
@@ -97,15 +102,33 @@ class CatchUp(RunObserver):
         """Return True if an occurrence is in the backlog, or has just been taken from it."""
         return self._taken.get(job.name) == at or at in self.list_waiting(job)
 
-    def add_to_backlog(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
+    def add_to_backlog(self, job: Job, times: Sequence[EpochSeconds], *, is_postponed: bool = False) -> bool:
         """Add to the job's backlog. Return False if the claim log has no capacity for it."""
+        if is_postponed:
+            self._postponed.mark(job, max(times))
         if self._claims.needs_claim(job):
             return self._open_gaps.add_to_backlog(job.name, times)
-        if has_checkpoint(job):
+        if has_checkpoint(job) or is_postponed:
             self._checkpoints.set_backlog(job, {*self.list_backlog(job), *times})
         else:
             self._late_starts.add(job, times)
         return True
+
+    def has_postponed(self, job: Job) -> bool:
+        """Return True if the job's backlog holds a time that a maintenance window has postponed."""
+        times = self.list_backlog(job)
+        return bool(times) and self._postponed.has(job, times[0])
+
+    def drop_replaced(self, job: Job, times: Sequence[EpochSeconds], reason: Reason) -> None:
+        """Skip the times whose place a newer one takes. A postponed time is no miss, and stays if it is needed."""
+        has_each = job.options.on_missed is OnMissed.RUN_ALL
+        postponed = [] if has_each else [at for at in times if self._postponed.has(job, at)]
+        self.drop(job, [at for at in times if at not in postponed], reason)
+        # A chain that needs each time has the limit of `run-all`.
+        surplus = self.list_backlog(job)[:-MAX_CATCH_UP_RUNS]
+        self.drop(job, [at for at in postponed if at in surplus], Reason.COALESCED)
+        replaceable = [at for at in postponed if at not in surplus and self._postponed.is_replaceable(job, at)]
+        self.drop(job, replaceable, Reason.SUPERSEDED)
 
     def drop(self, job: Job, times: Sequence[EpochSeconds], reason: Reason) -> None:
         """Take occurrences out of the job's backlog, and record their skip."""
@@ -160,8 +183,17 @@ class CatchUp(RunObserver):
 
     def is_overtaken(self, job: Job, at: EpochSeconds, now: float) -> bool:
         """Return True if ``run-once`` must not start ``at``, because a newer time has fallen due outside a pause."""
-        if job.options.on_missed is not OnMissed.RUN_ONCE:
-            return False
+        return job.options.on_missed is OnMissed.RUN_ONCE and self.has_newer(job, at, now)
+
+    def _find_overtaken_reason(self, job: Job, at: EpochSeconds, now: float) -> Reason | None:
+        """Return the reason with which a time of the backlog gives way to a newer one, or None if it starts."""
+        if not self._postponed.has(job, at):
+            return Reason.COALESCED if self.is_overtaken(job, at, now) else None
+        gives_way = self.has_newer(job, at, now) and self._postponed.is_replaceable(job, at)
+        return Reason.SUPERSEDED if gives_way else None
+
+    def has_newer(self, job: Job, at: EpochSeconds, now: float) -> bool:
+        """Return True if a later time of the job has fallen due outside a pause."""
         log = self._claims.open_log
         is_new = log is not None and log.is_new_job(job.name)
         since = self._due.get_loaded_at(job.name) if is_new else self._snapshots.find_edit_time(job)
@@ -175,14 +207,18 @@ class CatchUp(RunObserver):
         newer = key.scheduled_at or 0
         has_backlog = job.name in self._ready_at or job.name in self._taken
         if has_backlog:
-            self.drop(job, [at for at in self.list_backlog(job) if at < newer], Reason.COALESCED)
+            self.drop_replaced(job, [at for at in self.list_backlog(job) if at < newer], Reason.COALESCED)
         for waiter in self._admissions.list_waiting(job.name):
             # Without a backlog, two kinds of waiting attempt stay: a rerun, which an operator has asked for, and a
             # child, which starts in the order in which its parents end.
             is_picked = has_backlog or not (waiter.key.attempt or waiter.awaited)
-            is_older = (waiter.key.scheduled_at or newer) < newer
-            if is_picked and is_older and waiter.request.trigger is Trigger.CATCHUP:
+            at = waiter.key.scheduled_at or newer
+            if not (is_picked and at < newer and waiter.request.trigger is Trigger.CATCHUP):
+                continue
+            if not (waiter.is_backlog and self._postponed.has(job, at)):
                 self._admissions.queue.dismiss(waiter, Decision(Verdict.SKIP, Reason.COALESCED))
+            elif self._postponed.is_replaceable(job, at):
+                self._admissions.queue.dismiss(waiter, Decision(Verdict.SKIP, Reason.SUPERSEDED))
 
     # -- starting the backlog -----------------------------------------------------------------------------------------
 
@@ -192,7 +228,7 @@ class CatchUp(RunObserver):
 
     def wake_soon(self) -> None:
         """Look at the backlog if the number of its jobs has doubled. A look per job would take quadratic time."""
-        if len(self._checkpoints.backlog) > 2 * len(self._ready_at):
+        if len(self._checkpoints.backlog) > 2 * (len(self._ready_at) + self._held):
             self.wake()
 
     def on_gap(self) -> None:
@@ -222,15 +258,20 @@ class CatchUp(RunObserver):
 
     def _select_ready(self) -> Seconds:
         """Queue the jobs that may catch up now. Return the seconds until the next look."""
-        boot = self._clock.now().boot
+        wall, boot = self._clock.now()
         logged = self._open_gaps.backlog
         delay = math.inf
+        self._held = 0
         known, self._ready_at = self._ready_at, {}
         for name in (*logged, *self._checkpoints.backlog):
             job = self._gate.jobs.get(name)
             if name in logged and self._drop_obsolete(name, job, logged[name]):
                 continue
             if job is None or (name not in logged and self._claims.needs_claim(job)):
+                continue
+            if (window := self._gate.find_window(job)) is not None:
+                self._hold(job)  # Its jitter begins at the window's end.
+                delay = min(delay, max(window.end - wall, 0.001), WINDOW_INTERVAL)
                 continue
             at = known[name] if name in known else boot + compute_catch_up_delay(name, job.options.catch_up_jitter)
             if name in self._urgent:
@@ -247,6 +288,20 @@ class CatchUp(RunObserver):
                 self._ready.append(name)
         return delay
 
+    def _hold(self, job: Job) -> None:
+        """Keep the job's backlog through a maintenance window, and within its limit."""
+        self._held += 1
+        if not (times := self.list_backlog(job)):
+            return
+        self._postponed.mark(job, times[-1])
+        limit = MAX_CATCH_UP_RUNS if job.options.on_missed is OnMissed.RUN_ALL else 1
+        if len(times) > limit:
+            self.drop_replaced(job, times[:-limit], Reason.COALESCED)
+
+    def _is_lasting(self, job: Job) -> bool:
+        """Return True if the job's backlog starts in order and without a time limit, unlike the catch-up window's."""
+        return has_checkpoint(job) or self.has_postponed(job)
+
     def _drop_obsolete(self, name: str, job: Job | None, times: Sequence[EpochSeconds]) -> bool:
         """Skip the times in the claim log's backlog that a removal, an edit or a pause has made obsolete.
 
@@ -254,8 +309,8 @@ class CatchUp(RunObserver):
         """
         if job is None or not self._claims.needs_claim(job):
             obsolete = list(times)
-        elif not has_checkpoint(job) and self._gate.check_ownership(job).reason is Reason.PAUSED:
-            # Only the backlog of `onMissed` waits for the end of a pause.
+        elif not self._is_lasting(job) and self._gate.check_ownership(job).reason is Reason.PAUSED:
+            # Only the backlog of `onMissed` or of a maintenance window waits for the end of a pause.
             self.drop(job, times, Reason.PAUSED)
             return True
         else:
@@ -294,24 +349,36 @@ class CatchUp(RunObserver):
         now = self._claims.wall if is_claimed else self._clock.now().wall
         if times[0] > now or job.schedule.next_after(times[0] - 1) != times[0]:
             return False
+        if is_claimed and self._awaits_gap(job, times[0]):
+            return False
         if self._drop_outdated(job, times, now):
             return not is_claimed  # The backlog in the claim log changes only with the next append.
         if not is_claimed:
             return await self._start_from_checkpoint(job, times[0])
-        if has_checkpoint(job):
+        if self._is_lasting(job):
             return await self._start_from_log(job, times[0])
         return await self._start_window(job, times)
+
+    def _awaits_gap(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if a postponed time must stay until the next one is decided, which then runs in its place."""
+        if job.options.on_missed is not OnMissed.SKIP or not self._postponed.has(job, at):
+            return False
+        following = job.schedule.next_after(at)
+        if following is None or following in self.list_backlog(job):
+            return False
+        return self._claims.is_in_open_gap(job.name, following)
 
     def _drop_outdated(self, job: Job, times: Sequence[EpochSeconds], now: float) -> bool:
         """Skip the times past the starting deadline, or else an overtaken oldest one. Return True if any is skipped."""
         deadline = job.options.starting_deadline
-        if deadline is not None and now - times[0] > deadline:
+        reason = self._find_overtaken_reason(job, times[0], now)
+        # A superseded time is no miss, however late it is.
+        if reason is not Reason.SUPERSEDED and deadline is not None and now - times[0] > deadline:
             self.drop(job, [at for at in times if now - at > deadline], Reason.STARTING_DEADLINE)
             return True
-        if self.is_overtaken(job, times[0], now):
-            self.drop(job, [times[0]], Reason.COALESCED)
-            return True
-        return False
+        if reason is not None:
+            self.drop(job, [times[0]], reason)
+        return reason is not None
 
     async def _start_from_log(self, job: Job, at: EpochSeconds) -> bool:
         """Run an occurrence of the claim log's backlog, which its claim removes. Return True if it has been removed."""
@@ -328,7 +395,7 @@ class CatchUp(RunObserver):
             return False
         if self._was_due_since(job.name, at):
             return True
-        if self.is_overtaken(job, at, self._clock.now().wall):
+        if self._find_overtaken_reason(job, at, self._clock.now().wall) is not None:
             # A newer time fell due during the write. The next call records the skip.
             self._checkpoints.put_back(job, at)
             return True

@@ -47,6 +47,9 @@ class CheckpointStore(RunObserver):
 
     A checkpoint is *adopted* from ``adopt`` until ``release``, and advances only then. At other times, the
     checkpoint is unread or may belong to another node. Without a state store, checkpoints stay in memory.
+
+    A job without ``onMissed`` has a checkpoint only for the times that maintenance windows postpone. That checkpoint is
+    written only when its backlog changes, so it does not show how far the job has come.
     """
 
     _loaded: LoadedConfig
@@ -59,10 +62,16 @@ class CheckpointStore(RunObserver):
     def __attrs_post_init__(self) -> None:
         self._adopted: dict[str, _Adopted] = {}
         self._adopting: str | None = None  # the job whose writes wait for the end of `adopt`
+        self.postponable: set[str] = set()
+        """The jobs that may have postponed times. A job stays here when its window is removed."""
         self.unwritten: dict[str, EpochSeconds] = {}
         """By job, the last occurrence that this node has started while the checkpoint was not adopted."""
         self.backlog: dict[str, tuple[EpochSeconds, ...]] = {}
         """The occurrences that this node has to catch up, by job, oldest first."""
+
+    def keeps(self, job: Job) -> bool:
+        """Return True if the job has a checkpoint of either kind."""
+        return has_checkpoint(job) or (job.name in self.postponable and job.schedule.timed)
 
     def is_adopted(self, name: str) -> bool:
         """Return True if this node has adopted the job's checkpoint, and has not released it."""
@@ -76,7 +85,7 @@ class CheckpointStore(RunObserver):
         """Return the job's checkpoint or ``NO_CHECKPOINT``. Return None if the store did not answer."""
         if (adopted := self._adopted.get(job.name)) is not None:
             return adopted.checkpoint
-        return await self._read_stored(job) if self._state.configured and has_checkpoint(job) else NO_CHECKPOINT
+        return await self._read_stored(job) if self._state.configured and self.keeps(job) else NO_CHECKPOINT
 
     async def _read_stored(self, job: Job) -> Checkpoint | None:
         streams = self._list_streams(job)
@@ -97,14 +106,14 @@ class CheckpointStore(RunObserver):
         The body of the ``with`` statement may add to the backlog, and must not await. All changes are written together
         at its end.
         """
-        if not has_checkpoint(job):
+        if not self.keeps(job):
             yield
             return
         now = self._clock.now().wall
         stored = found.get_through(job, now)
         last_start = min(self.unwritten.pop(job.name, 0), int(now))
         through = max(through, last_start, int(now) if stored is None else stored)
-        checkpoint = found if found.is_for(job) else Checkpoint(identify_schedule(job), 0, backlog=found.backlog)
+        checkpoint = found if found.is_for(job) else replace(found, definition=identify_schedule(job), gap=None)
         self._adopting = job.name
         self._set(job, replace(checkpoint, through=through))
         try:
@@ -113,7 +122,8 @@ class CheckpointStore(RunObserver):
             self._adopting = None
             adopted = self._adopted[job.name].checkpoint
             is_ahead = stored is None or has_occurrence(job.schedule, TimeRange(stored, adopted.through))
-            if is_ahead or (adopted.gap, adopted.backlog) != (found.gap, found.backlog):
+            has_other_backlog = (adopted.gap, adopted.backlog) != (found.gap, found.backlog)
+            if has_other_backlog or (is_ahead and has_checkpoint(job)):
                 self._set(job, adopted)
 
     def release(self, name: str) -> None:
@@ -126,18 +136,22 @@ class CheckpointStore(RunObserver):
 
         An edited job keeps the times of its backlog that the new schedule has too.
         """
+        self.postponable.update(name for name, job in self._gate.jobs.items() if job.windows.pausing)
         for name, (old, checkpoint) in list(self._adopted.items()):
             job = self._gate.jobs.get(name)
             now = int(self._clock.now().wall)
-            is_kept = job and has_checkpoint(job) and job.options.enabled == old.options.enabled
+            is_kept = job and self.keeps(job) and job.options.enabled == old.options.enabled
             if job and is_kept and self._list_streams(job) == self._list_streams(old):
                 self._adopted[name] = _Adopted(job, checkpoint)
                 due = checkpoint.list_due(job)
                 if not job.schedule.is_written_like(old.schedule):
-                    self._set(job, Checkpoint(identify_schedule(job), max(checkpoint.through, now), backlog=due))
+                    through = max(checkpoint.through, now)
+                    self._set(job, Checkpoint(identify_schedule(job), through, None, due, checkpoint.postponed))
                 elif job.schedule.calendars != old.schedule.calendars and self._may_write(job):
                     self._set(job, replace(checkpoint, backlog=due))
                     self._pass_excluded(job, old.schedule, self._adopted[name].checkpoint)
+                elif not has_checkpoint(job) and due != checkpoint.backlog:
+                    self.set_backlog(job, due)
                 self.record_dropped(old, (at for at in checkpoint.backlog if at not in self.backlog.get(name, ())))
                 continue
             self.release(name)
@@ -175,6 +189,7 @@ class CheckpointStore(RunObserver):
     async def drop_orphans(self, has_had: Callable[[str, str], bool]) -> bool:
         """Skip the stored backlog of the jobs that a restart has removed, or left without ``onMissed``.
 
+        A job with postponed times keeps its backlog, although the restart may have removed its window.
         Return False if the store did not answer. ``has_had`` takes a job's name and schedule, and says whether this
         node's last daemon had that job. Other daemons may share the store, and their jobs are left alone.
         """
@@ -185,12 +200,16 @@ class CheckpointStore(RunObserver):
         common = () if self._scopes.of_node.checkpoint is StreamChoice.OWN else streams
         for stream in dict.fromkeys([*own.values(), *(each for each in common if each not in own)]):
             name = stream.removeprefix(PREFIX).removesuffix(suffix)
-            if (job := self._gate.jobs.get(name)) is not None and has_checkpoint(job):
+            if (job := self._gate.jobs.get(name)) is not None and self.keeps(job):
                 continue
             if (newest := await self._state.newest(stream)) is None:
                 return False
             found = Checkpoint.decode(newest.record or {})
-            if found and found.backlog and has_had(name, found.definition) and self._gate.jobs.get(name) is job:
+            if found is None or not found.backlog:
+                continue
+            if job is not None and found.list_due(job):
+                self.postponable.add(name)
+            elif has_had(name, found.definition) and self._gate.jobs.get(name) is job:
                 now = self._clock.now().wall
                 record = replace(found, backlog=()).encode(now)
                 self._state.write(WriteKind.CHECKPOINT, stream, record, keep=CHECKPOINTS_KEPT)
@@ -231,6 +250,15 @@ class CheckpointStore(RunObserver):
             backlog = tuple(sorted(times))
             through = max((adopted.checkpoint.through, *backlog))
             self._set(job, replace(adopted.checkpoint, through=through, gap=gap, backlog=backlog))
+
+    def mark_postponed(self, job: Job, at: EpochSeconds) -> None:
+        """Store that the backlog up to ``at`` is postponed, if the checkpoint is adopted."""
+        if (adopted := self._adopted.get(job.name)) is not None and adopted.checkpoint.postponed < at:
+            self._set(job, replace(adopted.checkpoint, postponed=at))
+
+    def get_postponed_until(self, name: str) -> EpochSeconds:
+        """Return the time up to which the job's backlog is postponed, or 0."""
+        return self._adopted[name].checkpoint.postponed if name in self._adopted else 0
 
     async def take(self, job: Job, at: EpochSeconds) -> bool:
         """Remove an occurrence from the backlog before it starts, so that a crash cannot repeat it.

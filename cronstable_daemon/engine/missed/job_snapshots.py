@@ -15,6 +15,7 @@ from cronstable.config.zones import find_zone
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job, is_every_node
+from cronstable.model.maintenance import NO_WINDOWS, WindowSet
 from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.gate.gate import Gate
@@ -326,6 +327,13 @@ class JobSetSnapshots:
         stored = self.get_stored(job)
         return stored.early.get(identify_job(job), ()) if stored is not None and stored.early else ()
 
+    def find_former_windows(self, job: Job) -> WindowSet:
+        """Return those of the job's pausing windows that the last daemon had too, with the length that they had."""
+        if not job.windows or (stored := self.get_stored(job)) is None:
+            return NO_WINDOWS
+        known = (each for each in job.windows.pausing.members if each.digest in stored.windows)
+        return WindowSet(replace(each, length=stored.windows[each.digest]) for each in known)
+
     def has_had(self, name: str, definition: str) -> bool:
         """Return True if the last daemon of this node had a job with this schedule."""
         stored = None if self.may_be_renamed else self._select(self._scopes.of_node.snapshot)
@@ -449,6 +457,8 @@ class JobSetSnapshots:
         schedules = ScheduleRecord.record(jobs, now, SCHEDULE_BYTES - ID_BYTES * len(since))
         waits = tuple(self.waits)
         snapshot = JobSetSnapshot(now, began, due.running_since, since, through, early, set_back, waits, schedules)
+        windows = {each.digest: each.length for each in self._loaded.config.windows if each.pauses}
+        snapshot = replace(snapshot, windows=windows)
         last = self._select(self._scopes.of_node.snapshot)
         if due.known_names is None or last is None:
             return snapshot

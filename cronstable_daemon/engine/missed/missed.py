@@ -9,8 +9,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from attrs import define
+from msgspec import Struct
 
-from cronstable.model.clock import Clock, Seconds
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import OVERTAKEN, ROLLED_BACK, Reason
 from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
@@ -20,17 +21,25 @@ from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.missed.catch_up import CatchUp
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable_daemon.engine.missed.postponed import PostponedTimes
 from cronstable_daemon.engine.missed.rules.missed import (
     MAX_CATCH_UP_RUNS,
     GapPlan,
     MissedPolicy,
     Picks,
     Window,
+    list_newest,
     list_superseded,
     plan_gap,
 )
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
-from cronstable_daemon.engine.occurrences.ranges import KnownOccurrences, TimeRange, span, subtract
+from cronstable_daemon.engine.occurrences.ranges import (
+    KnownOccurrences,
+    TimeRange,
+    has_occurrence,
+    span,
+    subtract,
+)
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.system.background_tasks import BackgroundTasks
@@ -44,6 +53,19 @@ MAX_QUEUED_WRITES: Final = 512
 QUEUE_POLL_INTERVAL: Final[Seconds] = 0.05
 
 
+class _WindowPart(Struct, frozen=True):
+    """What maintenance windows change about a gap.
+
+    ``is_postponed``: the gap is caught up even without ``onMissed``. ``is_whole``: all its times are in windows.
+    ``needed`` run for the job's chain, and ``superseded`` give way to a newer time. Neither is left to the policy.
+    """
+
+    is_postponed: bool = False
+    is_whole: bool = False
+    needed: Sequence[EpochSeconds] = ()
+    superseded: Sequence[TimeRange] = ()
+
+
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class MissedRuns(RunObserver):
     """The one place that applies ``onMissed`` to a gap. It also logs missed occurrences and tells the observers."""
@@ -51,6 +73,7 @@ class MissedRuns(RunObserver):
     _state: StateClient
     _gate: Gate
     _catch_up: CatchUp
+    _postponed: PostponedTimes
     _snapshots: JobSetSnapshots
     _recorder: RunRecorder
     _observers: Observers
@@ -77,24 +100,28 @@ class MissedRuns(RunObserver):
         """Decide occurrences that are known not to have started. Return False, and do nothing, if the backlog is full.
 
         Paused times are skipped. ``onMissed``, or else the catch-up ``window``, picks the times that run late. The
-        others are recorded as missed, with ``reason``, ``detail`` and its code ``cause``.
+        others are recorded as missed, with ``reason``, ``detail`` and its code ``cause``. A gap with a time in a
+        maintenance window is caught up as under ``run-once``, unless the job has ``run-all``.
         """
         # A rename is only inferred from the command, so a person decides about the work of the former name.
         before_rename = self._snapshots.select_before_rename(job, gaps)
         if before_rename:
             gaps = subtract(gaps, before_rename)
-        is_overtaken = bool(gaps) and self._catch_up.is_overtaken(job, span(gaps).until, now)
-        policy = MissedPolicy(OnMissed.SKIP if is_overtaken else job.options.on_missed, job.options.starting_deadline)
+        part = self._find_window_part(job, gaps, now)
+        policy = self._choose_policy(job, gaps, part, now)
+        if part.is_whole:
+            reason = Reason.COALESCED if policy.deadline is None else Reason.STARTING_DEADLINE
+        if part.needed or part.superseded:
+            gaps = subtract(gaps, [*part.superseded, *map(TimeRange.of, part.needed)])
         picks = window if isinstance(window, Picks) else None
-        window = window if job.options.on_missed is OnMissed.SKIP else None
+        window = window if job.options.on_missed is OnMissed.SKIP and not part.is_postponed else None
         plan = plan_gap(job.schedule, gaps, self._catch_up.list_pauses(job), policy, now, window)
-        if plan.run:
-            superseded = list_superseded(self._catch_up.list_backlog(job), plan, policy)
-            if not self._catch_up.add_to_backlog(job, plan.run):
-                return False
-            self._catch_up.drop(job, superseded, reason)
+        if not self._queue(job, plan, policy, part, reason):
+            return False
+        if plan.run and not part.is_whole:
             rule = policy.mode if window is None else "catch-up window"
             self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(plan.run), rule)
+        self.skip(job, part.superseded, Reason.SUPERSEDED)
         if policy.mode is OnMissed.RUN_ALL and plan.missed and len(plan.run) >= MAX_CATCH_UP_RUNS:
             self._warn("job %s: more than %d runs were missed; the newest are run", job.name, MAX_CATCH_UP_RUNS)
         self.skip(job, before_rename, reason, detail, cause)
@@ -104,6 +131,46 @@ class MissedRuns(RunObserver):
             if reason is Reason.DOWNTIME and window is not None and detail is None:
                 reason = Reason.COALESCED
         self._record(job, plan, reason, detail, cause)
+        return True
+
+    def _find_window_part(self, job: Job, gaps: Sequence[TimeRange], now: float) -> _WindowPart:
+        """Find the postponed times of a gap. Only the gap's newest time runs for them, unless the chain needs more."""
+        if not gaps:
+            return _WindowPart()
+        unpaused = subtract(gaps, self._catch_up.list_pauses(job))
+        held = self._postponed.select(job, unpaused)
+        # The gap's newest time takes the place of a postponed backlog, so it must run too.
+        if not (held or self._catch_up.has_postponed(job)):
+            return _WindowPart()
+        is_whole = not any(has_occurrence(job.schedule, each) for each in subtract(unpaused, held))
+        if job.options.on_missed is OnMissed.RUN_ALL:
+            return _WindowPart(is_postponed=True, is_whole=is_whole)
+        is_overtaken = self._catch_up.has_newer(job, span(gaps).until, now)
+        newest = () if is_overtaken else list_newest(job.schedule, unpaused, 1)
+        older = subtract(held, map(TimeRange.of, newest))
+        needed = [at for each in older for at in self._postponed.list_needed(job, each)]
+        superseded = subtract(older, map(TimeRange.of, needed))
+        if len(needed) > MAX_CATCH_UP_RUNS:
+            # The chain needs each time, so those beyond the limit are missed.
+            needed, superseded = needed[-MAX_CATCH_UP_RUNS:], []
+        return _WindowPart(not is_overtaken, is_whole, needed, superseded)
+
+    def _choose_policy(self, job: Job, gaps: Sequence[TimeRange], part: _WindowPart, now: float) -> MissedPolicy:
+        mode = job.options.on_missed
+        if mode is OnMissed.SKIP and part.is_postponed:
+            mode = OnMissed.RUN_ONCE
+        elif gaps and self._catch_up.is_overtaken(job, span(gaps).until, now):
+            mode = OnMissed.SKIP
+        return MissedPolicy(mode, job.options.starting_deadline)
+
+    def _queue(self, job: Job, plan: GapPlan, policy: MissedPolicy, part: _WindowPart, reason: Reason) -> bool:
+        """Put the late runs into the backlog, and skip the times that they replace. Return False if it is full."""
+        if not (times := sorted([*part.needed, *plan.run])):
+            return True
+        replaced = list_superseded(self._catch_up.list_backlog(job), plan, policy) if plan.run else ()
+        if not self._catch_up.add_to_backlog(job, times, is_postponed=part.is_postponed or bool(part.needed)):
+            return False
+        self._catch_up.drop_replaced(job, replaced, reason)
         return True
 
     def skip(

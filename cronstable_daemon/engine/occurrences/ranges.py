@@ -52,6 +52,11 @@ def subtract(gaps: Iterable[TimeRange], others: Iterable[TimeRange]) -> list[Tim
     return left
 
 
+def intersect(gaps: Sequence[TimeRange], others: Iterable[TimeRange]) -> list[TimeRange]:
+    """Return the parts of ``gaps`` that any of ``others`` covers, in order and without overlaps."""
+    return subtract(gaps, subtract(gaps, others))
+
+
 def clip(gaps: Iterable[TimeRange], after: EpochSeconds) -> list[TimeRange]:
     """Return the parts of ``gaps`` that are later than ``after``."""
     return [TimeRange(max(gap.after, after), gap.until) for gap in gaps if gap.until > max(gap.after, after)]

@@ -67,8 +67,15 @@ class RepeatStarter(RunObserver):
 
     async def _start_later(self, run: OpenRun) -> None:
         await self._clock.sleep(DELAY)
+        # The admission queue keeps a repeat through a maintenance window only if it has a scheduled time.
+        while run.key.scheduled_at is None and self._is_in_window(run.key.job):
+            await self._clock.sleep(DELAY)
         if (job := self._loaded.jobs.get(run.key.job)) is not None:
             self.start(job, run)
+
+    def _is_in_window(self, name: str) -> bool:
+        job = self._gate.jobs.get(name)
+        return job is not None and self._gate.check_ownership(job).reason is Reason.MAINTENANCE
 
     async def settle(self, run: OpenRun) -> RepeatState:
         """Start the repeat of a listed run, if ``ActionDeduplicator`` picks this daemon. Calls may be repeated."""

@@ -111,7 +111,7 @@ class RebootJobs:
     async def _decide_local(self, name: str) -> None:
         job = self._gate.jobs.get(name)
         markers = self._markers
-        if job is None or self._pauses.check(job) is not None:
+        if job is None or self._pauses.check(job) or self._gate.find_window(job):
             return
         if job.options.concurrency_policy is ConcurrencyPolicy.FORBID and markers.is_watching(name):
             return  # A skip would leave the new container without the job, because it has no later time.

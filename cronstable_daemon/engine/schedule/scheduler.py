@@ -16,7 +16,7 @@ from cronstable.model.job import Job
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.dispatcher import Dispatcher
-from cronstable_daemon.engine.gate.gate import Gate
+from cronstable_daemon.engine.gate.gate import Gate, explain_window
 from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
 from cronstable_daemon.engine.missed.downtime.late import LateGapCollector
 from cronstable_daemon.engine.missed.downtime.stop import StopRecorder
@@ -136,6 +136,8 @@ class Scheduler:
 
     def start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
         """Make the attempt for a due occurrence."""
+        if job.windows and (postponed := self._postpone(job, at)) is not None:
+            return postponed
         is_behind = self._late_gaps.put_behind(job, at)
         if is_behind:
             # The occurrence follows the job's catch-up of older ones.
@@ -146,6 +148,20 @@ class Scheduler:
         if is_behind or decision.reason in SILENT_SKIPS or self._claims.needs_claim(job):
             # The catch-up, another node or the claim log decides. A start here is marked when it happens.
             self._due.unmark(job.name, at)
+        return decision
+
+    def _postpone(self, job: Job, at: EpochSeconds) -> Decision | None:
+        """Leave an occurrence in a maintenance window to the backlog. Return None for any other, or in a pause."""
+        if (span := job.windows.pausing.find_span(at)) is None:
+            return None
+        decision = self._gate.check_ownership(job, at)
+        if decision.reason in (Reason.PAUSED, Reason.DISABLED):
+            return None
+        if decision.reason not in SILENT_SKIPS:
+            decision = explain_window(span)
+        self._recorder.record(job, at, decision)
+        self._due.unmark(job.name, at)
+        self._late_gaps.postpone(job, at)
         return decision
 
     async def _start_after_refresh(self, deferred: Sequence[DueOccurrence]) -> None:

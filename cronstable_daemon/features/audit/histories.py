@@ -466,6 +466,9 @@ class ClusterHistories:
         """
         options = job.options
         settled = self._clock.now().wall - SETTLING_TIME - options.catch_up_jitter
+        for at in (self._clock.now().wall, settled):
+            if (window := job.windows.pausing.find_span(at)) is not None:
+                settled = min(settled, window.start - 1)  # Its times wait in the backlog.
         has_backlog = options.on_missed is not OnMissed.SKIP or options.concurrency_policy is ConcurrencyPolicy.QUEUE
         return min([settled, *active]) if has_backlog else settled
 

@@ -305,8 +305,8 @@ class RerunPlanner:
 
     def _check_gate(self, job: Job) -> Refusal | None:
         decision = self._gate.check_ownership(job)
-        if decision.verdict is Verdict.RUN:
-            return None
+        if decision.verdict is Verdict.RUN or decision.reason is Reason.MAINTENANCE:
+            return None  # The admission queue keeps a rerun until the end of a window.
         is_about_job = decision.reason in (Reason.PAUSED, Reason.DISABLED)
         code = Code.OTHER if is_about_job else Code.WRONG_NODE
         return Refusal(f"nothing is rerun, because {decision.reason.clause}", code)

@@ -46,6 +46,7 @@ from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.missed.log_gaps.detector import LogGapDetector
 from cronstable_daemon.engine.missed.lookup import OccurrenceLookup
 from cronstable_daemon.engine.missed.missed import MissedRuns
+from cronstable_daemon.engine.missed.postponed import PostponedTimes
 from cronstable_daemon.engine.missed.restart_window import RestartWindow
 from cronstable_daemon.engine.missed.saved_waits import SavedWaits
 from cronstable_daemon.engine.missed.unstored_runs import UnstoredRuns
@@ -251,6 +252,7 @@ class Components:
     early_starts: EarlyStarts
     restart_window: RestartWindow
     late_start_queue: LateStartQueue
+    postponed_times: PostponedTimes
     catch_up: CatchUp
     missed_runs: MissedRuns
 

@@ -25,6 +25,7 @@ from cronstable_daemon.engine.missed.log_gaps.visitor import LogGapVisitor
 from cronstable_daemon.engine.missed.loss_detector import LossDetector
 from cronstable_daemon.engine.missed.loss_recorder import LossRecorder
 from cronstable_daemon.engine.missed.missed import MissedRuns
+from cronstable_daemon.engine.missed.postponed import PostponedTimes
 from cronstable_daemon.engine.missed.restart_window import RestartWindow
 from cronstable_daemon.engine.missed.saved_waits import SavedWaits
 from cronstable_daemon.engine.missed.term_checkpoints import TermCheckpoints
@@ -94,7 +95,14 @@ def build_catch_up(parts: Components) -> None:
         recorder=parts.run_recorder,
         clock=parts.clock,
     )
+    parts.postponed_times = PostponedTimes(
+        claims=parts.claim_log_client,
+        open_gaps=parts.open_gaps,
+        checkpoints=parts.checkpoint_store,
+        restart_window=parts.restart_window,
+    )
     parts.catch_up = CatchUp(
+        postponed=parts.postponed_times,
         gate=parts.gate,
         pauses=parts.pause_tracker,
         claims=parts.claim_log_client,
@@ -112,6 +120,7 @@ def build_catch_up(parts: Components) -> None:
         log=parts.log,
     )
     parts.missed_runs = MissedRuns(
+        postponed=parts.postponed_times,
         snapshots=parts.job_set_snapshots,
         state=parts.state_client,
         gate=parts.gate,
@@ -169,6 +178,7 @@ def build_downtime(parts: Components) -> None:
         woken=woken,
     )
     parts.late_gap_collector = LateGapCollector(
+        postponed=parts.postponed_times,
         gaps=parts.undecided_gaps,
         state=parts.state_client,
         scopes=parts.job_scopes,
@@ -226,6 +236,7 @@ def _make_job_visitor(parts: Components, woken: EventWakeup) -> JobVisitor:
         claims=parts.claim_log_client,
         pauses=parts.pause_tracker,
         snapshots=parts.job_set_snapshots,
+        checkpoints=parts.checkpoint_store,
         waits=parts.saved_waits,
         woken=woken,
         log=parts.log,

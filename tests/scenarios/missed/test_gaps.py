@@ -355,7 +355,7 @@ async def test_the_logged_backlog_of_a_disabled_job_is_skipped():
 
 @virtual
 async def test_a_full_backlog_keeps_the_gap_open_until_there_is_capacity(monkeypatch):
-    monkeypatch.setattr("cronstable_daemon.engine.claims.rules.gaps.BACKLOG_BYTES", 150)
+    monkeypatch.setattr("cronstable.config.validation.queue_capacity.BACKLOG_BYTES_IN_LARGE_LOG", 150)
     jobs = [job(TEN_MINUTES, name=f"job-{n}", onMissed="run-all") for n in range(8)]
     async with World(*jobs, state=None, **LOGGED).after_first_life() as world:
         node = await world.live(1400, 90)

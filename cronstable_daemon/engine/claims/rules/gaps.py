@@ -5,17 +5,20 @@ See the rules ``through``, ``added-jobs`` and ``backlog`` in claims/README.md.
 
 from collections.abc import Iterable, Mapping
 from enum import Enum, auto
+from itertools import starmap
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from cronstable.model.admission import BACKLOG_BYTES
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job, Json
 from cronstable_daemon.engine.claims.rules import clocks
 from cronstable_daemon.engine.claims.rules.metadata import (
     BACKLOG,
     IDLE,
+    POSTPONED,
     UNKNOWN,
     list_backlog,
     list_waits,
@@ -27,8 +30,6 @@ from cronstable_daemon.engine.claims.rules.types import ClaimState, LackedJobs, 
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, clip, has_occurrence, subtract
 from cronstable_daemon.engine.state.rules.rollouts import ROLLOUT_TIME
 
-BACKLOG_BYTES: Final = 24 * 1024
-"""The capacity for the backlog in the log."""
 MAX_BACKLOG_PER_JOB: Final = 300
 SCHEDULES: Final = "schedules"
 """The key of the metadata item that tells the next leader when the jobs were due."""
@@ -69,9 +70,14 @@ def _find_rollout(lacked: LackedJobs, job: str) -> TimeRange:
 
 
 class GapTracker:
-    """The open gaps of one term, and the changes to the backlog that are not logged yet."""
+    """The open gaps of one term, and the changes to the backlog that are not logged yet.
 
-    def __init__(self) -> None:
+    ``capacity`` is the bytes that the backlog may take in the log.
+    """
+
+    def __init__(self, capacity: int = BACKLOG_BYTES) -> None:
+        self.capacity = capacity
+        self._used: tuple[object, int] = (None, 0)  # the log's metadata, and its backlog's bytes with `_backlog`
         self.open: list[Gap] = []
         self.growing: Gap | None = None
         """The gap that a full log has opened. It grows for as long as the log stays full."""
@@ -254,13 +260,32 @@ class GapTracker:
 
     def add_to_backlog(self, job: str, times: Iterable[EpochSeconds], ledger: Ledger) -> bool:
         """Add occurrences to the backlog. Return False, and add nothing, if they do not fit."""
-        added = {*self._backlog.get(job, ()), *times}
-        used = sum(item.size for key, item in ledger.metadata.items() if key.startswith(BACKLOG))
-        used += sum(measure(BACKLOG + name, [*each]) for name, each in {**self._backlog, job: added}.items())
-        if used > BACKLOG_BYTES or len(added.union(list_backlog(ledger, job))) > MAX_BACKLOG_PER_JOB:
+        before = self._backlog.get(job, set())
+        added = before.union(times)
+        used = self._count_bytes(ledger) + _measure_backlog(job, added) - _measure_backlog(job, before)
+        if used > self.capacity or len(added.union(list_backlog(ledger, job))) > MAX_BACKLOG_PER_JOB:
             return False
         self._backlog[job] = added
+        self._used = (ledger.metadata, used)
         return True
+
+    def _count_bytes(self, ledger: Ledger) -> int:
+        """Return the size of the backlog. It is counted once for all the jobs that a window postpones together."""
+        if self._used[0] is not ledger.metadata:
+            logged = sum(item.size for key, item in ledger.metadata.items() if key.startswith(BACKLOG))
+            self._used = (ledger.metadata, logged + sum(starmap(_measure_backlog, self._backlog.items())))
+        return self._used[1]
+
+    def get_postponed_until(self, ledger: Ledger) -> EpochSeconds:
+        """Return the time up to which the backlog counts as postponed, or 0."""
+        until = self.get_item(POSTPONED, ledger)
+        return until if isinstance(until, int) else 0
+
+    def mark_postponed(self, at: EpochSeconds, ledger: Ledger) -> bool:
+        """Have the backlog up to ``at`` logged as postponed. Return False if it is already."""
+        if is_new := at > self.get_postponed_until(ledger):
+            self.set_item(POSTPONED, at)
+        return is_new
 
     def skip(self, job: str, at: EpochSeconds, reason: str, detail: str = "", cause: str = "") -> None:
         """Take an occurrence out of the backlog by logging a skip."""
@@ -291,10 +316,14 @@ class GapTracker:
             if undecided:
                 unlogged[job] = undecided
         self._backlog = unlogged
+        self._used = (None, 0)
         self._skips = {key: skip for key, skip in self._skips.items() if skip.at in self._list_all(skip.job, ledger)}
         backlog: dict[str, Json] = {BACKLOG + job: [*sorted(self._list_all(job, ledger))] for job in self._backlog}
         # A gap counts as closed only together with the backlog that it leaves.
-        return backlog | self._metadata, tuple(self._skips.values())
+        changes = backlog | self._metadata
+        if POSTPONED in changes:  # The mark comes first, because the backlog may need several records.
+            changes = {POSTPONED: changes[POSTPONED]} | changes
+        return changes, tuple(self._skips.values())
 
     def _list_all(self, job: str, ledger: Ledger) -> set[EpochSeconds]:
         """Return the job's backlog, including the times that are not logged yet."""
@@ -304,6 +333,10 @@ class GapTracker:
     def is_idle(self) -> bool:
         """Whether there is no open gap and nothing to log."""
         return not (self.open or self._backlog or self._skips or self._metadata)
+
+
+def _measure_backlog(job: str, times: set[EpochSeconds]) -> int:
+    return measure(BACKLOG + job, [*times]) if times else 0
 
 
 def read_backlog(ledger: Ledger) -> dict[str, tuple[EpochSeconds, ...]]:

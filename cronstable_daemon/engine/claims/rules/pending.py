@@ -242,6 +242,7 @@ class PendingClaims:
         session.begin_sweep(now)
         wants = sweep.sweep(session.due, state.ledger, known, rules, local, now.wall, opened_at)
         session.gaps.end_sweep(now.wall, session.due.oldest_kept, session.due.next_at)
+        session.gaps.mark_postponed(wants.held_until, state.ledger)
         for start in wants.behind:
             session.gaps.add_to_backlog(start.job, [start.at], state.ledger)
         for start in wants.ruled:
@@ -365,6 +366,11 @@ class PendingClaims:
         ``gate`` is the gate's current decision. ``may_work`` is whether this session may still claim and start runs.
         """
         if gate.reason is Reason.PAUSED and gate.verdict is Verdict.DEFER and self._precedes_pause(session, claim):
+            gate = explain_launch(claim)
+        if gate.reason is Reason.MAINTENANCE and not is_retry(claim.start):
+            # A claim cannot wait, because it holds up all later ones. It was on its way when the window began.
+            if now.wall - float(gate.evidence["since"] or 0) > sweep.LATE_AFTER:
+                return Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)
             gate = explain_launch(claim)
         if gate.verdict is Verdict.RUN:
             if not may_work or not claim_log.may_spawn(session.state, claim):
@@ -490,9 +496,13 @@ def _follows_former_leader(session: Session, name: str, now: Instant) -> bool:
 
 
 def _find_waiting_returns(session: Session, now: Instant) -> frozenset[str]:
-    """Return the run ids of the returned claims that wait for an earlier run of their job on a former leader."""
-    returned = session.find_returned().items()
-    return frozenset(run for run, (name, _) in returned if _follows_former_leader(session, name, now))
+    """Return the run ids of the returned claims that wait for a run on a former leader, or for a window's end."""
+
+    def must_wait(name: str) -> bool:
+        is_in_window = name in session.jobs and session.jobs[name].windows.pausing.find_span(now.wall) is not None
+        return is_in_window or _follows_former_leader(session, name, now)
+
+    return frozenset(run for run, (name, _) in session.find_returned().items() if must_wait(name))
 
 
 def _list_admitted(session: Session, local: LocalChecks) -> list[Start]:

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cronstable.model.admission import WAIT_BYTES
+from cronstable.model.admission import BACKLOG_BYTES, WAIT_BYTES
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import ROLLED_BACK, Reason
 from cronstable.model.fingerprint import identify_schedule
@@ -80,6 +80,7 @@ class Session:
     ``token`` is unique to this process and election. ``window`` and ``mode`` come from ``cluster.catchUp``.
     ``late_starts_at_once`` is ``cluster.catchUp.limit``. It counts over all jobs, and further late starts follow later.
     ``wait_bytes`` is the room in the log for the occurrences that wait for admission.
+    ``backlog_bytes`` is the room for the backlog.
     ``runs`` tracks the claimed runs of this process. The caller passes it in, because runs outlive an election.
     """
 
@@ -93,6 +94,7 @@ class Session:
         mode: CatchUpMode = CatchUpMode.ALL,
         late_starts_at_once: int = 100,
         wait_bytes: int = WAIT_BYTES,
+        backlog_bytes: int = BACKLOG_BYTES,
         runs: RunTracker | None = None,
     ) -> None:
         self.mode = mode
@@ -109,7 +111,7 @@ class Session:
         self.due = DueOccurrences(window)  # the undecided occurrences, and each job's next time
         self.left = SweepResult()  # the part of the last sweep that is not appended yet
         self.swept_at = float("-inf")  # boot time
-        self.gaps = GapTracker()
+        self.gaps = GapTracker(backlog_bytes)
         self.waits = WaitTracker(wait_bytes)
         self.runs = runs or RunTracker()
 
@@ -214,7 +216,7 @@ class Session:
 
     def _forget_term(self) -> None:
         self._forget_sweep()
-        self.gaps = GapTracker()
+        self.gaps = GapTracker(self.gaps.capacity)
         self.waits = WaitTracker(self.waits.capacity)
         self.forced_low = 0
 

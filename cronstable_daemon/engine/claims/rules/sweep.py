@@ -14,6 +14,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job, is_every_node
+from cronstable.model.maintenance import NO_WINDOWS, WindowSet
 from cronstable.model.policies import ConcurrencyPolicy, OnMissed
 from cronstable_daemon.engine.claims.rules.metadata import list_backlog
 from cronstable_daemon.engine.claims.rules.types import KnownSince, Ledger, Skip, Start, SweepResult
@@ -50,6 +51,7 @@ class ClaimableJob(Struct, frozen=True):
     deadline: Seconds | None = None  # `startingDeadlineSeconds`
     takes_turns: bool = False  # under admission rules, its due occurrences start one after another
     on_missed: OnMissed = OnMissed.SKIP
+    windows: WindowSet = NO_WINDOWS  # the maintenance windows that pause it
 
 
 def is_claimable(job: Job) -> bool:
@@ -73,6 +75,7 @@ def make_claimable(job: Job, order: int) -> ClaimableJob:
         deadline=options.starting_deadline,
         takes_turns=options.concurrency_policy is ConcurrencyPolicy.FORBID,
         on_missed=options.on_missed,
+        windows=job.windows.pausing,
     )
 
 
@@ -230,6 +233,7 @@ class _SweepChoices:
         self._skips: list[Skip] = []
         self._ruled: list[Start] = []  # left to admission rules
         self._behind: list[Start] = []  # for the backlog
+        self._held: list[Start] = []  # for the backlog, because they are in a maintenance window
         self._postponed: list[Start] = []  # left to a later sweep
         self._order: dict[str, int] = {}  # the position of each job in the configuration
         self._several: set[str] = set()  # the jobs with more than one start
@@ -256,9 +260,21 @@ class _SweepChoices:
         else:
             self._starts += starts[:count]
 
+    def take_held(self, job: ClaimableJob, due: list[EpochSeconds]) -> list[EpochSeconds]:
+        """Take the times in the job's maintenance windows, unless they are skipped anyway. Return the others."""
+        others = []
+        for at in due:
+            if job.windows.find_span(at) and not (
+                self._local.started(job.name, at) or self._local.paused(job.name, at)
+            ):
+                self._held.append(Start(job.name, at, late=True))
+            else:
+                others.append(at)
+        return others
+
     def list_kept(self) -> list[tuple[str, EpochSeconds]]:
         """Return the occurrences that must not expire before they are logged."""
-        starts = (*self._postponed, *self._starts, *self._behind)
+        starts = (*self._postponed, *self._starts, *self._behind, *self._held)
         return [(start.job, start.at) for start in starts] + [(skip.job, skip.at) for skip in self._skips]
 
     def make_result(self, rules: CatchUpRules) -> SweepResult:
@@ -283,7 +299,8 @@ class _SweepChoices:
             repeat=rules.repeat,
             later=later,
             ruled=tuple(self._ruled),
-            behind=tuple(self._behind),
+            behind=(*self._behind, *self._held),
+            held_until=max((start.at for start in self._held), default=0),
         )
 
 
@@ -308,6 +325,8 @@ def sweep(
     for job, due in occurrences.find_undecided(ledger, known, wall):
         backlog = list_backlog(ledger, job.name)
         undecided = [at for at in due if not (at in backlog or local.is_waiting(job.name, at))]
+        if job.windows:
+            undecided = choices.take_held(job, undecided)
         starts, skips = _decide_job(job, undecided, rules, local, wall, opened_at)
         choices.add(job, starts, skips, has_backlog=bool(backlog))
     occurrences.keep(choices.list_kept())

@@ -425,6 +425,7 @@ class SweepResult(Struct, frozen=True):
     expired: Mapping[str, str] = field(default_factory=dict)  # by run id: why a returned claim is too late to start
     ruled: tuple[Start, ...] = ()  # the starts that admission rules must decide on
     behind: tuple[Start, ...] = ()  # the starts that belong in the backlog
+    held_until: EpochSeconds = 0  # the newest time in `behind` that a maintenance window postpones
 
 
 class Ready(Struct, frozen=True):

@@ -16,10 +16,11 @@ from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_che
 from cronstable_daemon.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable_daemon.engine.missed.missed import MissedRuns
+from cronstable_daemon.engine.missed.postponed import list_window_times
 from cronstable_daemon.engine.missed.restart_window import RestartWindow
 from cronstable_daemon.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint, Picks
 from cronstable_daemon.engine.occurrences.due import REPLAY_LIMIT, DueQueue
-from cronstable_daemon.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, subtract
+from cronstable_daemon.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, intersect, subtract
 from cronstable_daemon.engine.scope import JobScopes, StreamChoice
 
 IN_CRON: Final = "its line may have been active in cron"
@@ -119,14 +120,22 @@ class GapDecider:
             tail = clip(tail, progress.forgot_until)
             forgotten = subtract(open_times, [*holes, *tail])
             self._missed.skip(job, forgotten, Reason.FATE_UNKNOWN, ROLLED_BACK)
+        held = list_window_times(self._snapshots.find_former_windows(job), tail)
         if not (self._scopes.is_elected(job) or presence.was_left_out):
             # No rollback shows if only the state was restored. This node's disk says when its downtime began.
-            down = clip(tail, self._seen_writes.up_until - int(REPLAY_LIMIT))
+            down_after = self._seen_writes.up_until - int(REPLAY_LIMIT)
+            # If that was in a window, the node had started none of the window's times.
+            down = clip(tail, min([down_after, *(each.after for each in held if each.until > down_after)]))
             holes = [*holes, *subtract(tail, down)]
             tail = down
         tail = self._skip_times_of_cron(job, tail, progress.cron_until)
         # If the daemon was also down for a part of the gap, the row names only the file.
         detail = NOT_LOADED if presence.was_left_out else None
+        if not (has_checkpoint(job) or presence.is_proven):
+            # The last daemon may have started the times of a window that it lacked, and died without their rows.
+            doubtful = intersect(tail, subtract(list_window_times(job.windows.pausing, tail), held))
+            self._missed.skip(job, doubtful, Reason.DOWNTIME, detail)
+            tail = subtract(tail, doubtful)
         now = self._clock.now().wall
         self._missed.catch_up_or_skip(job, tail, Reason.DOWNTIME, now, progress.window, detail=detail)
         # A daemon was running at these times. It may have started them, and died before it stored their rows.

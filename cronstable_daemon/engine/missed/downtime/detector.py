@@ -66,4 +66,8 @@ class DowntimeDetector:
         """Skip the stored backlog of the jobs that the restart has removed. Return True once that is done."""
         if not self._snapshots.is_first_store or self._gaps.lacks_jobs:
             return True  # A job that is only left out keeps its backlog.
-        return self._snapshots.is_read and await self._checkpoints.drop_orphans(self._snapshots.has_had)
+        known = set(self._checkpoints.postponable)
+        is_done = self._snapshots.is_read and await self._checkpoints.drop_orphans(self._snapshots.has_had)
+        for name in sorted(self._checkpoints.postponable - known):
+            self._gaps.queue_visit(name)
+        return is_done

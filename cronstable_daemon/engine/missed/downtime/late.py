@@ -15,6 +15,7 @@ from cronstable_daemon.engine.missed.catch_up import CatchUp
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore
 from cronstable_daemon.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable_daemon.engine.missed.postponed import PostponedTimes
 from cronstable_daemon.engine.occurrences.due import DueQueue, Missed
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence
 from cronstable_daemon.engine.scope import JobScopes, StreamChoice
@@ -34,6 +35,7 @@ class LateGapCollector:
     _snapshots: JobSetSnapshots
     _checkpoints: CheckpointStore
     _catch_up: CatchUp
+    _postponed: PostponedTimes
     _woken: Wakeup
 
     def add_late(self, missed: Missed) -> None:
@@ -44,6 +46,12 @@ class LateGapCollector:
         if self._scopes.is_cluster_wide(job):
             self._checkpoints.release(job.name)
         self._woken.set()
+
+    def postpone(self, job: Job, at: EpochSeconds) -> None:
+        """Take an occurrence that falls into a maintenance window. With a claim log, the sweep finds it by itself."""
+        self._postponed.note(job, at)
+        if not self._claims.needs_claim(job):
+            self.add_late(Missed(job, at, at))
 
     def add_downtime(self, names: Iterable[str]) -> None:
         """Queue the downtime of the jobs that the start has left out, and that a reload has now brought."""

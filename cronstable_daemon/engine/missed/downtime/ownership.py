@@ -13,7 +13,7 @@ from cronstable.model.decision import SILENT_SKIPS, Verdict
 from cronstable.model.job import Job
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_checkpoint
+from cronstable_daemon.engine.missed.checkpoints import CheckpointStore
 from cronstable_daemon.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable_daemon.engine.state.client import StateClient
 from cronstable_daemon.system.concurrency import for_each
@@ -82,7 +82,7 @@ class OwnershipWatch:
             self._gaps.forget(name)
             return
         has_gap = not self._gaps.is_decided(name)
-        if not (has_gap or has_checkpoint(job)):
+        if not (has_gap or self._checkpoints.keeps(job)):
             return
         decision = self._gate.check_leadership(job)
         if decision.verdict is Verdict.RUN:
@@ -91,5 +91,5 @@ class OwnershipWatch:
             return
         self._checkpoints.release(name)
         is_election_over = self._clock.now().boot >= self._elected_by
-        if is_election_over and decision.reason in SILENT_SKIPS and not has_checkpoint(job):
+        if is_election_over and decision.reason in SILENT_SKIPS and not self._checkpoints.keeps(job):
             self._gaps.forget(name)

@@ -7,7 +7,7 @@ from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
 from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.gate.gate import Gate
-from cronstable_daemon.engine.missed.checkpoints import CheckpointStore
+from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable_daemon.engine.missed.downtime.decider import GapDecider, StoredProgress
 from cronstable_daemon.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable_daemon.engine.missed.history_reader import HistoryReader, RunsSnapshot
@@ -79,7 +79,8 @@ class ProgressReader:
         """Compare the checkpoint with the job-set snapshot. ``was_down``: the job's downtime is not decided yet."""
         is_adopted = self._checkpoints.is_adopted(job.name)
         through = None if is_adopted else self._snapshots.find_through(job, checkpoint)
-        presence = self._snapshots.find(job, through) if job.name in self._due else Presence()
+        reached = through if has_checkpoint(job) else None  # The other kind stays behind between two windows.
+        presence = self._snapshots.find(job, reached) if job.name in self._due else Presence()
         until = self._due.get_downtime_end(job.name)
         downtime = TimeRange(presence.after, until) if was_down and presence.after is not None else None
         if downtime is not None and not has_occurrence(job.schedule, downtime):

@@ -11,7 +11,7 @@ from cronstable_daemon.engine.advisers import Advisers
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.gate.gate import Gate
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.missed.checkpoints import has_checkpoint
+from cronstable_daemon.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable_daemon.engine.missed.downtime.reader import ProgressReader
 from cronstable_daemon.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable_daemon.engine.missed.history_reader import RunsSnapshot
@@ -33,6 +33,7 @@ class JobVisitor:
     _claims: ClaimLogClient
     _pauses: PauseTracker
     _snapshots: JobSetSnapshots
+    _checkpoints: CheckpointStore
     _waits: SavedWaits
     _woken: Wakeup
     _log: logging.Logger
@@ -60,7 +61,7 @@ class JobVisitor:
         if self._scopes.get(job).snapshot is StreamChoice.NONE:
             return self._skipper.skip(job)
         if not self._is_restored:
-            if not (has_checkpoint(job) or self._scopes.is_elected(job)):
+            if not (self._checkpoints.keeps(job) or self._scopes.is_elected(job)):
                 # Only this node runs the job, so the rows of its late gaps need no stored state. A late start would.
                 self._reader.recall_and_decide(job, runs)
             return False

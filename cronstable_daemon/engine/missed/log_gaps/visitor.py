@@ -78,6 +78,8 @@ class LogGapVisitor:
             work.left.append(name)
         elif not self._decider.decide(found):
             work.is_full = True
+            if self._gate.find_window(job) is not None:
+                work.shrunk_at = self._clock.now().boot  # The backlog cannot shrink before the window's end.
             work.left.append(name)
 
     async def _read_job_gap(

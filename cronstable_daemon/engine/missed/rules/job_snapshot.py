@@ -66,6 +66,7 @@ class _Stored(Struct, rename="camel"):
     stopped_at: int | None = None
     left_out: list[tuple[Absence, bytes]] = []
     pinned_stopped_at: int | None = None
+    windows: dict[str, int] = {}
 
 
 class JobSetSnapshot(Struct, frozen=True):
@@ -86,6 +87,7 @@ class JobSetSnapshot(Struct, frozen=True):
     ``left_out``: the jobs of ``since`` that the daemon lacked, because their file had errors. ``through`` and
     ``running_since`` do not apply to them.
     ``pinned_stopped_at``: like ``stopped_at``, but set in an election. It holds only for the jobs with ``onNodes``.
+    ``windows``: the length of each maintenance window that pauses, by its digest.
     """
 
     at: float
@@ -100,6 +102,7 @@ class JobSetSnapshot(Struct, frozen=True):
     stopped_at: EpochSeconds | None = None
     left_out: Mapping[bytes, Absence] = {}
     pinned_stopped_at: EpochSeconds | None = None
+    windows: Mapping[str, int] = {}
 
     def get_stop(self, *, is_pinned: bool) -> EpochSeconds | None:
         """Return the time after which a job's occurrences without a row have not started, if that is known."""
@@ -127,6 +130,7 @@ class JobSetSnapshot(Struct, frozen=True):
         stored = _Stored(*times, jobs, self.through, early, self.set_back, self.waits, self.schedules, self.stopped_at)
         stored.left_out = _join_ids(self.left_out)
         stored.pinned_stopped_at = self.pinned_stopped_at
+        stored.windows = dict(self.windows)
         record: Mapping[str, Json] = to_builtins(stored)
         return record
 
@@ -153,6 +157,7 @@ class JobSetSnapshot(Struct, frozen=True):
             found.stopped_at,
             left_out,
             found.pinned_stopped_at,
+            found.windows,
         )
 
 

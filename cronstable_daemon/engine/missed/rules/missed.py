@@ -45,13 +45,15 @@ class Checkpoint(Struct, frozen=True):
     """A job's progress: all occurrences up to ``through`` are decided, except for an unfinished catch-up.
 
     ``definition`` identifies the schedule that it was written for. ``backlog`` lists the times of the unfinished
-    catch-up. Version 2.1 stored the whole ``gap`` instead.
+    catch-up. Version 2.1 stored the whole ``gap`` instead. A maintenance window has postponed the times of the backlog
+    up to ``postponed``.
     """
 
     definition: str
     through: EpochSeconds
     gap: TimeRange | None = None
     backlog: tuple[EpochSeconds, ...] = field(default=(), name="owed")
+    postponed: EpochSeconds = 0
 
     def is_for(self, job: Job) -> bool:
         """Return True if the checkpoint was written for the job's schedule and time zone."""
@@ -70,9 +72,12 @@ class Checkpoint(Struct, frozen=True):
         """Return the times of the backlog that the job's schedule still has.
 
         If the job was out of force after the checkpoint, until ``absent_until``, the times up to then are left out.
+        Without ``onMissed``, only the postponed times are due.
         """
         after = absent_until if self.through < absent_until else 0
-        return tuple(at for at in self.backlog if at > after and job.schedule.next_after(at - 1) == at)
+        has_policy = job.options.on_missed is not OnMissed.SKIP
+        wanted = (at for at in self.backlog if has_policy or at <= self.postponed)
+        return tuple(at for at in wanted if at > after and job.schedule.next_after(at - 1) == at)
 
     def encode(self, at: float) -> dict[str, Json]:
         """Return the record for the stream ``catchup/<job>``. Garbage collection uses the wall time ``at``."""
@@ -82,6 +87,8 @@ class Checkpoint(Struct, frozen=True):
             found |= {"after": self.gap.after, "until": self.gap.until}
         if self.backlog:
             found["owed"] = [*self.backlog]
+        if self.backlog and self.postponed:
+            found["postponed"] = self.postponed
         return found
 
     @classmethod
