@@ -318,6 +318,14 @@ def test_a_broken_limit_comes_first(served: FakeNode) -> None:
     assert first == "backup is late: its last success took only 20 ms, and `sla.minRuntimeSeconds` is 5 min."
 
 
+@pytest.mark.parametrize(("at", "is_late"), [("11:59", True), ("12:01", False)])
+def test_a_job_is_late_from_the_time_that_the_node_names(served: FakeNode, at: str, is_late: bool) -> None:
+    served.job["sla"] = {"breaches": [], "late_at": f"2026-01-01T{at}:00+00:00", "late_text": "no success within 1 h"}
+    served.decisions = [decision(None, "run", "manual")]
+    said = why("backup", "--url", served.url).stdout
+    assert said.startswith(f"backup is late since 2026-01-01 {at} UTC: no success within 1 h.\n") is is_late
+
+
 def test_names_are_quoted_and_a_prefix_is_kept(served: FakeNode) -> None:
     served.decisions = [decision(None, "run", "manual")]
     assert why("a/b 50%", "--url", f"{served.url}/cron/").exit_code == 0

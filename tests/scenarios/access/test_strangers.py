@@ -23,7 +23,10 @@ from tests.scenarios.access.sites import SITES, StoreSite
 from tests.scenarios.access.stranger_story import JOBS, MARK, STRANGER, play, script
 
 RELEASED = Path(__file__).parents[2] / "compatibility" / "release_3_0" / "strangers.json"
-ADDED = {"word", "explanation", "explanation (hidden)", "short_explanation", "late_at", "late_text"}
+ADDED = {
+    *("word", "explanation", "explanation (hidden)", "short_explanation", "late_at", "late_text"),
+    "cronstable_nodes_muted_until_timestamp_seconds",
+}
 """The fields and the metrics that strangers get on purpose, and did not get from 3.0."""
 MONITORED = {
     "/cluster": """enabled backend node_name job_set_id cluster_size quorum elect_leader distribution conflict

@@ -73,6 +73,8 @@ def test_sla_shows_thresholds_and_breaches() -> None:
     assert entry(limits, late=late)["sla"] == {
         "thresholds": {"maxRuntimeSeconds": 1},
         "state": "late",
+        "late_at": "1970-01-01T00:01:00+00:00",
+        "late_text": "over its limit of 1 s",
         "breaches": [
             {
                 "check": "maxRuntime",
