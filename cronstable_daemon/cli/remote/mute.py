@@ -12,7 +12,7 @@ from cronstable_daemon.cli.remote.node_options import EPILOG, node_options, reas
 from cronstable_daemon.cli.terminal import format_time
 from cronstable_daemon.http_api.actions import MutedJson
 from cronstable_daemon.http_api.refusal_codes import Code
-from cronstable_daemon.http_api.requests import MAX_PAUSE_SECONDS
+from cronstable_daemon.http_api.field_refusals import MAX_PAUSE_SECONDS
 
 _BAD_LENGTH: Final = (
     f"a mute must end within the next {MAX_PAUSE_SECONDS // 86_400}d; for longer, set `alert: {{enabled: false}}`"

@@ -8,8 +8,8 @@ from typing import Final
 from urllib.parse import unquote
 
 from cronstable_daemon.cli.terminal import convert_times, sanitize
+from cronstable_daemon.http_api.field_refusals import MAX_PAUSE_SECONDS
 from cronstable_daemon.http_api.refusal_codes import Code, CodedJson, Refusal
-from cronstable_daemon.http_api.requests import MAX_PAUSE_SECONDS
 
 _LONGEST_PAUSE: Final = f"{MAX_PAUSE_SECONDS // 86_400}d"
 _FOR_LONGER: Final = "for longer, set `enabled: false`"

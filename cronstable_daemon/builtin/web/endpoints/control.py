@@ -1,7 +1,5 @@
 """The endpoints that pause and mute jobs, and that drain this node."""
 
-import json
-from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -9,21 +7,22 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import Done, Drain, Json, MuteJobs, Pause, PauseJobs, Resume, ResumeJobs, Undrain, UnmuteJobs
+from cronstable.api import Done, Drain, MuteJobs, Pause, PauseJobs, Resume, ResumeJobs, Undrain, UnmuteJobs
 from cronstable_daemon.builtin.web.documents.jobs import describe_pause, join_names
 from cronstable_daemon.builtin.web.documents.pauses import describe_effects
 from cronstable_daemon.builtin.web.endpoints.job_tags import find_tagged
 from cronstable_daemon.builtin.web.endpoints.pause_parts import run_in_parts
+from cronstable_daemon.builtin.web.server.bodies import read_body
 from cronstable_daemon.builtin.web.server.context import ApiContext, get_count
-from cronstable_daemon.builtin.web.server.responses import fail, fail_field, respond_json
+from cronstable_daemon.builtin.web.server.responses import fail, fail_with, respond_json
 from cronstable_daemon.builtin.web.server.routes import get, post
 from cronstable_daemon.http_api.actions import ChangeJson, DrainedJson, MutedJson, PausedJson
+from cronstable_daemon.http_api.field_refusals import MAX_PAUSE_SECONDS, refuse_end
 from cronstable_daemon.http_api.refusal_codes import Code
 from cronstable_daemon.http_api.requests import (
-    MAX_NAME_LENGTH,
     MAX_NOTE_LENGTH,
-    MAX_PAUSE_SECONDS,
     DrainJson,
+    LengthJson,
     MuteJobsJson,
     PauseJobsJson,
     PauseJson,
@@ -32,9 +31,6 @@ from cronstable_daemon.http_api.requests import (
 )
 
 DEFAULT_PAUSE_SECONDS: Final = 3600
-_MUTE_KEYS: Final = ("durationSeconds", "until", "note", "by")
-_PAUSE_KEYS: Final = (*_MUTE_KEYS, "protect")
-_SELECTION_KEYS: Final = ("jobs", "patterns", "all", "tags", "dryRun", "keepOthers")
 
 
 class ControlEndpoints:
@@ -46,7 +42,8 @@ class ControlEndpoints:
     @post("/jobs/{name}/pause", "Skip a job's scheduled runs for a while", PausedJson, 400, 404, 409, body=PauseJson)
     async def _pause(self, request: web.Request) -> web.Response:
         _, job = self._context.find_job(request)
-        pause, alias = self._parse_pause(request, job.name, await _read_body(request, _PAUSE_KEYS))
+        body = await read_body(request, PauseJson)
+        pause, alias = self._parse_pause(request, job.name, body, protect=body.get("protect", False))
         done = await self._context.run_command(request, pause, alias)
         return self._respond_paused(request, done, pause)
 
@@ -57,22 +54,22 @@ class ControlEndpoints:
 
     @post("/pause", "Pause several jobs, or all", PausedJson, 400, 404, 409, body=PauseJobsJson)
     async def _pause_jobs(self, request: web.Request) -> web.Response:
-        body = await _read_body(request, (*_SELECTION_KEYS, *_PAUSE_KEYS))
+        body = await read_body(request, PauseJobsJson)
         jobs, patterns = _parse_selection(body)
-        pause, alias = self._parse_pause(request, job="", body=body)
+        pause, alias = self._parse_pause(request, job="", body=body, protect=body.get("protect", False))
         command = PauseJobs(jobs, patterns, pause.until, pause.note, pause.since, pause.by, pause.channel)
         done = await self._run_for_jobs(request, body, replace(command, protect=pause.protect), alias)
-        return self._respond_paused(request, done, pause, selection=body)
+        return self._respond_paused(request, done, pause, has_count=True)
 
     @post("/resume", "Resume several jobs, or all", PausedJson, 400, 404, 409, body=ResumeJobsJson)
     async def _resume_jobs(self, request: web.Request) -> web.Response:
-        body = await _read_body(request, _SELECTION_KEYS)
+        body = await read_body(request, ResumeJobsJson)
         done = await self._run_for_jobs(request, body, ResumeJobs(*_parse_selection(body)), alias="")
-        return self._respond_paused(request, done, pause=None, selection=body)
+        return self._respond_paused(request, done, pause=None, has_count=True)
 
     @post("/mute", "Suppress the messages about the failures of jobs", MutedJson, 400, 404, 409, body=MuteJobsJson)
     async def _mute(self, request: web.Request) -> web.Response:
-        body = await _read_body(request, (*_SELECTION_KEYS, *_MUTE_KEYS))
+        body = await read_body(request, MuteJobsJson)
         jobs, patterns = _parse_selection(body)
         mute, alias = self._parse_pause(request, job="", body=body)
         command = MuteJobs(jobs, patterns, mute.until, mute.note, mute.since, mute.by, mute.channel)
@@ -82,32 +79,32 @@ class ControlEndpoints:
 
     @post("/unmute", "End mutes, and report what still fails", MutedJson, 400, 404, 409, body=ResumeJobsJson)
     async def _unmute(self, request: web.Request) -> web.Response:
-        body = await _read_body(request, _SELECTION_KEYS)
+        body = await read_body(request, ResumeJobsJson)
         done = await self._run_for_jobs(request, body, UnmuteJobs(*_parse_selection(body)), alias="")
         change = self._describe_change(request, done, None, noun="mute", has_count=True)
         return respond_json(MutedJson(muted=None, **change))
 
     async def _run_for_jobs(
-        self, request: web.Request, body: Mapping[str, Json], command: PauseJobs | ResumeJobs, alias: str
+        self, request: web.Request, body: ResumeJobsJson, command: PauseJobs | ResumeJobs, alias: str
     ) -> Done:
         """Run the command with the ``dryRun``, the ``keepOthers`` and the ``tags`` of the body."""
-        command = replace(command, dry_run=_parse_flag(body, "dryRun"), keep_others=_parse_flag(body, "keepOthers"))
+        command = replace(command, dry_run=body.get("dryRun", False), keep_others=body.get("keepOthers", False))
         if command.keep_others and not body.get("all"):
             fail(400, 'keepOthers needs "all": true')
         run = partial(self._context.run_command, request, alias=alias)
-        if not (tags := _parse_names(body, "tags")):
+        if not (tags := body.get("tags")):
             return await run(command)
         names = find_tagged(self._context.host.snapshot(), tags, command.jobs + command.patterns)
         return await run_in_parts(replace(command, jobs=tuple(names), patterns=()), run)
 
     def _respond_paused(
-        self, request: web.Request, done: Done, pause: Pause | None, *, selection: Mapping[str, Json] | None = None
+        self, request: web.Request, done: Done, pause: Pause | None, *, has_count: bool = False
     ) -> web.Response:
-        """Answer a pause, or a resume if ``pause`` is None. ``selection`` is the body of a request for several jobs."""
+        """Answer a pause, or a resume if ``pause`` is None."""
         state = None
         if pause is not None:
             state = describe_pause(replace(pause, protected_until=pause.until) if pause.protect else pause)
-        change = self._describe_change(request, done, pause, noun="pause", has_count=selection is not None)
+        change = self._describe_change(request, done, pause, noun="pause", has_count=has_count)
         return respond_json(PausedJson(paused=state, **change))
 
     def _describe_change(
@@ -134,8 +131,8 @@ class ControlEndpoints:
 
     @post("/drain", "Hand leadership over and stop competing for it", DrainedJson, 400, 409, 503, body=DrainJson)
     async def _drain(self, request: web.Request) -> web.Response:
-        force = _parse_flag(await _read_body(request, ("force",)), "force")
-        return self._respond_drained(await self._context.run_command(request, Drain(force)))
+        body = await read_body(request, DrainJson)
+        return self._respond_drained(await self._context.run_command(request, Drain(body.get("force", False))))
 
     @post("/undrain", "Let this node compete for leadership again", DrainedJson, body=ReasonJson)
     async def _undrain(self, request: web.Request) -> web.Response:
@@ -150,93 +147,44 @@ class ControlEndpoints:
             answer["message"] = done.message
         return respond_json(answer)
 
-    def _parse_pause(self, request: web.Request, job: str, body: Mapping[str, Json]) -> tuple[Pause, str]:
+    def _parse_pause(
+        self, request: web.Request, job: str, body: LengthJson, *, protect: bool = False
+    ) -> tuple[Pause, str]:
         """Return the pause that a request body describes, and the name that it gives the caller. Fail with 400."""
         now = self._context.wall
         duration = body.get("durationSeconds")
         moment = body.get("until")
         if duration is not None and moment is not None:
             fail(400, "durationSeconds and until cannot be used together")
-        until = now + _parse_duration(duration) if moment is None else _parse_until(moment, now)
+        until = now + (duration or DEFAULT_PAUSE_SECONDS) if moment is None else _parse_until(moment, now)
         caller = self._context.identify_caller(request)
-        alias = _parse_text(body, "by", MAX_NAME_LENGTH)
+        alias = body.get("by") or ""
         # Without a token, there is no label that could stand beside the alias.
         by = join_names(caller.name, alias) if caller.authenticated else join_names(alias or caller.name, alias="")
-        note = _parse_text(body, "note", MAX_NOTE_LENGTH) or _parse_text(body, "reason", max_length=None)
-        protect = _parse_flag(body, "protect")
+        note = body.get("note") or body.get("reason") or ""
         return Pause(job, until, note[:MAX_NOTE_LENGTH], since=now, by=by, channel="api", protect=protect), alias
 
 
-def _parse_selection(body: Mapping[str, Json]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _parse_selection(body: ResumeJobsJson) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the names and the patterns in a request body, or fail with 400."""
-    jobs = _parse_names(body, "jobs")
-    patterns = _parse_names(body, "patterns")
-    is_all = _parse_flag(body, "all")
-    tags = _parse_names(body, "tags")
-    names_some = bool(jobs or patterns or tags)
+    jobs = tuple(body.get("jobs", ()))
+    patterns = tuple(body.get("patterns", ()))
+    is_all = body.get("all", False)
+    names_some = bool(jobs or patterns or body.get("tags"))
     if is_all == names_some:  # both, or neither
         fail(400, 'give either "jobs" and "patterns", or "all": true; "tags" go with the former, or alone')
     return ((), ("*",)) if is_all else (jobs, patterns)
 
 
-def _parse_names(body: Mapping[str, Json], key: str) -> tuple[str, ...]:
-    value = body.get(key, [])
-    if not isinstance(value, list) or not all(isinstance(name, str) for name in value):
-        fail_field(key, "a list of texts")
-    return tuple(map(str, value))
-
-
-def _parse_flag(body: Mapping[str, Json], key: str) -> bool:
-    value = body.get(key, False)
-    if not isinstance(value, bool):
-        fail_field(key, "true or false")
-    return value
-
-
-def _parse_duration(value: Json) -> float:
-    if value is None:
-        return DEFAULT_PAUSE_SECONDS
-    if isinstance(value, bool) or not isinstance(value, int | float) or not 1 <= value <= MAX_PAUSE_SECONDS:
-        text = f"durationSeconds must be a number from 1 to {MAX_PAUSE_SECONDS}"
-        fail(400, text, Code.BAD_PAUSE_LENGTH, max_seconds=MAX_PAUSE_SECONDS)
-    return value
-
-
-def _parse_until(value: Json, now: float) -> float:
+def _parse_until(value: str, now: float) -> float:
     try:
-        moment = datetime.fromisoformat(value.upper()) if isinstance(value, str) else None
+        moment = datetime.fromisoformat(value.upper())
     except ValueError:
         moment = None
     if moment is None or moment.tzinfo is None:
-        fail(400, "until must be a time with its offset, such as 2026-01-01T00:00:00Z")
+        fail_with(400, refuse_end("until"))
     until = moment.timestamp()
     if not 1 <= until - now <= MAX_PAUSE_SECONDS:
         text = f"until must be in the future, by at most {MAX_PAUSE_SECONDS} seconds"
         fail(400, text, Code.BAD_PAUSE_END, max_seconds=MAX_PAUSE_SECONDS)
     return until
-
-
-def _parse_text(body: Mapping[str, Json], key: str, max_length: int | None) -> str:
-    value = body.get(key)
-    if value is None:
-        return ""
-    if not isinstance(value, str) or (max_length is not None and len(value) > max_length):
-        fail_field(key, f"text of at most {max_length} characters" if max_length else "text")
-    return value
-
-
-async def _read_body(request: web.Request, keys: Sequence[str]) -> dict[str, Json]:
-    """Return the request body as a JSON object with only ``keys``, or fail with 400. An empty body counts as ``{}``."""
-    raw = await request.read()
-    if not raw.strip():
-        return {}
-    try:
-        body = json.loads(raw)
-    except ValueError, RecursionError:
-        body = None
-    if not isinstance(body, dict):
-        fail(400, "the body must be a JSON object")
-    if unknown := sorted(set(body) - {*keys, "reason"}):
-        key = unknown[0][:80]
-        fail(400, f"unknown key {key!r}; known: {', '.join(keys)}, reason", Code.UNKNOWN_KEY, key=key)
-    return body

@@ -1,7 +1,6 @@
 """Services that all request handlers share."""
 
 import gzip
-import json
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final, NoReturn
@@ -30,6 +29,7 @@ from cronstable_daemon.builtin.web.documents.conditions import NAMED_JOBS, descr
 from cronstable_daemon.builtin.web.documents.encoding import dumps
 from cronstable_daemon.builtin.web.documents.removed_jobs import make_stand_in
 from cronstable_daemon.builtin.web.server.auth import AccessControl, Caller
+from cronstable_daemon.builtin.web.server.bodies import decode_body
 from cronstable_daemon.builtin.web.server.responses import (
     ApiError,
     CachedBody,
@@ -221,10 +221,7 @@ def describe_code(refused: Refused) -> CodedJson:
 
 def _find_reason(raw: bytes) -> str:
     """Return the ``reason`` in a body. Any other body is ignored, because webhooks send their own payloads."""
-    try:
-        body = json.loads(raw)
-    except ValueError, RecursionError:
-        return ""
+    body = decode_body(raw)
     reason = body.get("reason") if isinstance(body, dict) else None
     return reason[:MAX_REASON] if isinstance(reason, str) else ""
 

@@ -11,13 +11,11 @@ from msgspec import Struct
 from cronstable_daemon.builtin.web.documents.encoding import dumps
 from cronstable_daemon.builtin.web.server.routes import MAX_NUMBER
 from cronstable_daemon.http_api.common import Answer, ErrorJson, RefusalJson
+from cronstable_daemon.http_api.field_refusals import refuse_field, refuse_time
 from cronstable_daemon.http_api.refusal_codes import Code, Refusal
 
 LAST_TIME: Final = 4_102_444_799
 """The end of 2099."""
-FIRST_YEAR: Final = 1970
-LAST_YEAR: Final = 2099
-TIME_FORMAT: Final = f"a time from {FIRST_YEAR} to {LAST_YEAR} with its offset, such as 2026-01-01T00:00:00Z"
 
 
 class CachedBody(Struct):
@@ -40,17 +38,22 @@ class ApiError(Exception):
 
 def fail(status: int, reason: str, code: Code = Code.OTHER, **values: str | int | list[str]) -> NoReturn:
     """End the request with this status. A ``code`` is needed if a client decides by the error, or rewords it."""
-    raise ApiError(status, reason, RefusalJson(**Refusal(reason, code, values).to_fields()))
+    fail_with(status, Refusal(reason, code, values))
+
+
+def fail_with(status: int, refusal: Refusal) -> NoReturn:
+    """End the request with this status and this refusal."""
+    raise ApiError(status, refusal.text, RefusalJson(**refusal.to_fields()))
 
 
 def fail_field(name: str, expected: str) -> NoReturn:
     """End the request because a field of its body or its query is not as ``expected``."""
-    fail(400, f"{name} must be {expected}", Code.BAD_FIELD, field=name, expected=expected)
+    fail_with(400, refuse_field(name, expected))
 
 
 def fail_time(name: str) -> NoReturn:
     """End the request because a field is not a valid time."""
-    fail(400, f"{name} must be {TIME_FORMAT}", Code.BAD_TIME, field=name, first_year=FIRST_YEAR, last_year=LAST_YEAR)
+    fail_with(400, refuse_time(name))
 
 
 def respond_json(value: Answer) -> web.Response:
