@@ -154,6 +154,7 @@ export class Drawer {
       describeNodes(job),
       canCancel(job),
       job.paused,
+      job.maintenance,
       job.muted,
       job.enabled,
       rights,
@@ -305,7 +306,7 @@ export class Drawer {
       job.paused
         ? renderButton("ok", "Resume", () => this.#actions.resume(name), { "data-act": "pause" })
         : renderButton("paused", "Pause…", () => this.#actions.pause(name), { "data-act": "pause" }),
-      job.muted
+      job.muted && job.muted.channel !== "maintenance" // Only an edit ends the mute of a window.
         ? renderButton("ok", "Unmute", () => this.#actions.unmute(name), { "data-act": "mute" })
         : renderButton("muted", "Mute…", () => this.#actions.mute(name), { "data-act": "mute" }),
       needsRepair && run,

@@ -54,7 +54,7 @@ const FILTERS = [
   ["failing", "failed", (job) => Boolean(job.incident) && job.health !== "undone"],
   ["running", "running", (job) => Boolean(job.running || job.running_on)],
   ["ok", "ok", (job) => job.state === "ok" && !job.late],
-  ["paused", "paused", (job) => Boolean(job.paused)],
+  ["paused", "paused", (job) => Boolean(job.paused || job.maintenance?.pauses)],
   ["off", "disabled", (job) => !job.enabled || job.never_fires],
   ["late", "late or slow", (job) => Boolean(job.late) || job.slow],
   ["waiting", "waiting", (job) => Boolean(job.waiting) || job.state === "waiting"],
@@ -518,8 +518,8 @@ export function renderHandle({ handle }) {
   return handle ? h("code", { class: "handle", title: "the run's name in its engine" }, handle) : null;
 }
 
-/** Say when a job's pause and its mute end. */
-function renderEnds({ paused, muted }) {
+/** Say when a job's pause, its maintenance window and its mute end. */
+function renderEnds({ paused, maintenance, muted }) {
   const renderEnd = (word, until) => {
     const [date, clock] = formatTime(until).split(" "); // a phone has no room for more
     return h(
@@ -529,7 +529,12 @@ function renderEnds({ paused, muted }) {
       renderTime(until, `${formatDate(date)} ${clock.slice(0, 5)}`),
     );
   };
-  return [paused?.until && renderEnd("paused", paused.until), muted?.until && renderEnd("muted", muted.until)];
+  const isWindowsMute = maintenance && muted?.channel === "maintenance";
+  return [
+    paused?.until && renderEnd("paused", paused.until),
+    maintenance && renderEnd("maintenance", maintenance.until),
+    muted?.until && !isWindowsMute && renderEnd("muted", muted.until),
+  ];
 }
 
 function renderBadges(job) {
@@ -542,6 +547,9 @@ function renderBadges(job) {
   if (job.running_on && !["running", "stuck"].includes(job.state)) all.push(h("span", { class: "tag run" }, "running"));
   if (job.paused && job.state !== "paused") all.push(h("span", { class: "tag warn" }, "paused"));
   if (job.paused?.note) all.push(h("span", { class: "tag reason", title: job.paused.note }, job.paused.note));
+  if (job.maintenance) {
+    all.push(h("span", { class: "tag reason", title: "maintenance window" }, job.maintenance.window));
+  }
   if (job.muted) all.push(h("span", { class: "tag warn", title: describePause(job.muted) }, "muted"));
   if (job.runner) all.push(h("span", { class: "tag runner", title: `runner: ${job.runner}` }, job.runner));
   if (job.onNodes) all.push(h("span", { class: "tag", title: "onNodes" }, `on ${job.onNodes.join(", ")}`));

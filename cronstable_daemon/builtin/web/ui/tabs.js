@@ -169,11 +169,17 @@ function renderExcluded(excluded, zone) {
   return [h("h4", {}, "Excluded"), renderTable(["From", "Calendar"], rows, { class: "plain excluded" })];
 }
 
-function renderOccurrence({ at, mark }, zones, { nextStart, paused }) {
+function renderOccurrence({ at, mark, postponed }, zones, { nextStart, paused }) {
   const times = zones.map((zone) => h("td", {}, formatTime(at, zone)));
   const note = mark !== "none" && [h("span", { class: "tag warn" }, "DST"), renderDim(` ${DST_NOTES[mark] ?? mark}`)];
   const isSkipped = paused && Date.parse(at) < (nextStart ?? Infinity);
-  return h("tr", {}, times, h("td", {}, isSkipped && h("span", { class: "tag warn" }, "paused"), note));
+  const delay = isSkipped ? h("span", { class: "tag warn" }, "paused") : postponed && renderPostponement(postponed);
+  return h("tr", {}, times, h("td", {}, delay, note));
+}
+
+function renderPostponement({ window: name, until_timestamp: until, too_late: isTooLate }) {
+  const effect = isTooLate ? "missed, because its deadline ends first" : `waits until ${formatTime(until * 1000)}`;
+  return [h("span", { class: "tag warn", title: "maintenance window" }, name), renderDim(` ${effect}`)];
 }
 
 /** Render what became of each occurrence, from the response of /decisions and the job's `runs`.

@@ -1,4 +1,4 @@
-// What a job's page begins with: its description, its tags, its pause and its mute.
+// What a job's page begins with: its description, its tags, its pause, its maintenance window and its mute.
 
 import { formatAddress, parseAddress } from "../address.js";
 import { h, renderIcon } from "../dom.js";
@@ -9,12 +9,13 @@ const LINK = /(\bhttps?:\/\/[^\s<>"`\p{C}]+)/iu;
 const PUNCTUATION = ".,;:!?'*”’»。";
 const OPENING_BRACKETS = { ")": "(", "]": "[", "}": "{" };
 
-/** Return the elements for those of the four that the job has. */
-export function renderAbout({ description, tags, paused, muted }) {
+/** Return the elements for those of the five that the job has. */
+export function renderAbout({ description, tags, paused, maintenance, muted }) {
   const parts = [
     description && h("p", { class: "description block" }, renderLinks(description.trim())),
     tags?.length && h("p", { class: "tag-links" }, tags.map(renderTagLink)),
     paused && renderPause(paused, "paused", "Paused"),
+    maintenance && renderWindow(maintenance),
     muted && renderPause(muted, "muted", "Muted"),
   ];
   return parts.filter(Boolean);
@@ -35,6 +36,12 @@ export function describePause({ until, by, caller, note, protected_until: protec
 function renderPause(pause, icon, word) {
   const text = renderLinks(describePause(pause));
   return h("p", { class: "note pause" }, renderIcon(icon), " ", h("b", {}, word), " ", text);
+}
+
+function renderWindow({ window: name, until, pauses }) {
+  const effect = pauses ? "Its runs wait for the end." : "Its runs go on.";
+  const text = `${name} until ${formatTime(until)}. ${effect} To end it early, edit it in the files.`;
+  return h("p", { class: "note pause" }, renderIcon("paused"), " ", h("b", {}, "Maintenance window"), " ", text);
 }
 
 function renderTagLink(tag) {
