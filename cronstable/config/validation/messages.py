@@ -58,7 +58,7 @@ _SYNONYMS: Final = {
     "until": "end ends endat enddate to till before notafter",
     "every": "interval period",
     "except": "exclude skip calendar calendars holidays",
-    "onlyOn": "only onlyin ondays",
+    "onlyOn": "only onlyin ondays workingday",
     "workingDay": "businessday workday bankday",
     "after": "dependson depends dependencies needs requires parent parents parentjob upstream",
     "tags": "tag label labels category",
