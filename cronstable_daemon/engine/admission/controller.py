@@ -33,6 +33,7 @@ from cronstable_daemon.model.attempt import Attempt, Cause
 
 STORE_CHECK_INTERVAL: Final = 2
 """Every so many seconds, an attempt whose wait is stored looks whether the state store is back."""
+_DELAYS: Final = (Reason.PAUSED, Reason.MAINTENANCE, Reason.STOPPING)
 
 type Proceed = Callable[[Attempt, Decision], Decision]
 """Claims or launches an admitted attempt. It returns the given decision, or a recorded refusal."""
@@ -351,11 +352,7 @@ class AdmissionController(RunObserver):
         self.withdraw(attempt)
         if refusal is None or not attempt.can_wait or self._claims.uses_log_for(attempt.job):
             attempt.finish(refusal)
-        elif refusal.verdict is Verdict.DEFER and refusal.reason in (
-            Reason.PAUSED,
-            Reason.MAINTENANCE,
-            Reason.STOPPING,
-        ):
+        elif refusal.verdict is Verdict.DEFER and refusal.reason in _DELAYS:
             # The pause, the window or the stop came between its admission and its spawn.
             self._wait(attempt, decision, proceed)
         elif _is_lost(attempt, refusal, has_waited=has_waited):

@@ -239,9 +239,10 @@ class OpenLog(TermView):
         self.session.runs.cancelled.add(run_id)
 
     def has_unlogged_skips(self, job: str) -> bool:
-        """Return True while the log lacks the skip of a waiting occurrence or repeat of the job."""
+        """Return True while the log lacks the skip of a waiting or postponed occurrence, or a repeat, of the job."""
         cancelled = filter(None, map(self._ledger.open.get, self.session.runs.cancelled))
-        return self.waits.has_skips(job) or any(claim.job == job for claim in cancelled)
+        has_skips = self.waits.has_skips(job) or self.session.gaps.has_skips(job)
+        return has_skips or any(claim.job == job for claim in cancelled)
 
     def list_adoptable(self) -> list[tuple[OpenRun, bool]]:
         """Return the durable runs that this leader does not follow, and whether a former leader still keeps each."""

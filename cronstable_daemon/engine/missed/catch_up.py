@@ -12,12 +12,13 @@ import anyio
 from attrs import define
 
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
+from cronstable.model.decision import ELECTION_SKIPS, Decision, Evidence, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.policies import ConcurrencyPolicy, OnMissed
 from cronstable.model.runs import RunKey, Trigger
 from cronstable.system.wakeup import Wakeup
-from cronstable_daemon.engine.admission.controller import AdmissionController
+from cronstable_daemon.engine.admission.context import get_detail
+from cronstable_daemon.engine.admission.controller import AdmissionController, explain_cancellation
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.claims.open_gaps import OpenGaps
 from cronstable_daemon.engine.claims.open_log import OpenLog
@@ -130,16 +131,28 @@ class CatchUp(RunObserver):
         replaceable = [at for at in postponed if at not in surplus and self._postponed.is_replaceable(job, at)]
         self.drop(job, replaceable, Reason.SUPERSEDED)
 
-    def drop(self, job: Job, times: Sequence[EpochSeconds], reason: Reason) -> None:
+    def drop(self, job: Job, times: Sequence[EpochSeconds], reason: Reason, detail: str = "") -> None:
         """Take occurrences out of the job's backlog, and record their skip."""
         if self._claims.needs_claim(job):
             for at in times:
-                self._open_gaps.skip_in_backlog(job.name, at, reason)
+                self._open_gaps.skip_in_backlog(job.name, at, reason, detail)
         elif times:
             self._checkpoints.set_backlog(job, set(self.list_backlog(job)).difference(times))
             for at in times:
-                evidence = MappingProxyType({"late_by": self._clock.now().wall - at})
-                self._recorder.record(job, at, Decision(Verdict.SKIP, reason, evidence))
+                evidence: Evidence = {"detail": detail} if detail else {"late_by": self._clock.now().wall - at}
+                self._recorder.record(job, at, Decision(Verdict.SKIP, reason, MappingProxyType(evidence)))
+
+    def list_cancellable(self, name: str) -> list[EpochSeconds]:
+        """Return the job's postponed times, apart from one that is being started."""
+        if (job := self._gate.jobs.get(name)) is None:
+            return []
+        return [at for at in self.list_backlog(job) if self._postponed.has(job, at) and self._taken.get(name) != at]
+
+    def cancel(self, name: str, until: float, by: str) -> int:
+        """Skip the job's postponed times up to a scheduled time. Return their number."""
+        if times := [at for at in self.list_cancellable(name) if at <= until]:
+            self.drop(self._gate.jobs[name], times, Reason.CANCELLED, get_detail(explain_cancellation(by)))
+        return len(times)
 
     def list_pauses(self, job: Job) -> list[TimeRange]:
         """Return the times that the job's pauses cover."""

@@ -68,6 +68,8 @@ class CheckpointStore(RunObserver):
         """By job, the last occurrence that this node has started while the checkpoint was not adopted."""
         self.backlog: dict[str, tuple[EpochSeconds, ...]] = {}
         """The occurrences that this node has to catch up, by job, oldest first."""
+        self.version = 0
+        """Grows whenever ``backlog`` may have changed."""
 
     def keeps(self, job: Job) -> bool:
         """Return True if the job has a checkpoint of either kind."""
@@ -130,6 +132,7 @@ class CheckpointStore(RunObserver):
         """Give up a checkpoint, because another node may own the job."""
         self._adopted.pop(name, None)
         self.backlog.pop(name, None)
+        self.version += 1
 
     def load(self) -> None:
         """Apply a reload. A removed or disabled job loses its backlog.
@@ -309,6 +312,8 @@ class CheckpointStore(RunObserver):
 
     def _remember(self, job: Job, checkpoint: Checkpoint) -> None:
         self._adopted[job.name] = _Adopted(job, checkpoint)
+        if checkpoint.backlog or job.name in self.backlog:
+            self.version += 1
         if checkpoint.backlog:
             self.backlog[job.name] = checkpoint.backlog
         else:

@@ -1,11 +1,13 @@
 """Knows which times a maintenance window has postponed. They are caught up whatever ``onMissed`` says."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import Final
 
 from attrs import define
 
 from cronstable.cron.lengths import DAY
+from cronstable.model.admission import WaitingAttempt
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
 from cronstable.model.maintenance import WindowSet
@@ -18,6 +20,9 @@ from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrenc
 
 LOOKBACK: Final = 92 * DAY
 """How far a gap is searched for windows, from its end. Earlier times count as ordinary downtime."""
+POSTPONED: Final = "postponed by a maintenance window"
+
+type _Waits = Mapping[str, tuple[WaitingAttempt, ...]]
 
 
 def list_window_times(windows: WindowSet, gaps: Sequence[TimeRange]) -> list[TimeRange]:
@@ -45,6 +50,8 @@ class PostponedTimes:
 
     def __attrs_post_init__(self) -> None:
         self._noted: dict[str, TimeRange] = {}  # by job: its latest consecutive times in a window
+        self._shown_for: tuple[object, object, int] = (None, None, 0)  # what `_shown` was made from
+        self._shown: _Waits = {}
 
     def note(self, job: Job, at: EpochSeconds) -> None:
         """Remember that an occurrence has fallen due in a window."""
@@ -71,6 +78,34 @@ class PostponedTimes:
         is_claimed = self._claims.needs_claim(job)
         mark = self._open_gaps.postponed_until if is_claimed else self._checkpoints.get_postponed_until(job.name)
         return at <= mark
+
+    def list_oldest(self) -> dict[str, EpochSeconds]:
+        """Return the oldest time of each backlog that is postponed."""
+        mark = self._open_gaps.postponed_until
+        logged = {name: times[0] for name, times in self._open_gaps.backlog.items() if times[0] <= mark}
+        stored = ((name, times[0]) for name, times in self._checkpoints.backlog.items())
+        return logged | {name: at for name, at in stored if at <= self._checkpoints.get_postponed_until(name)}
+
+    def add_waits(self, others: _Waits) -> _Waits:
+        """Return the waiting attempts by job, with each job's oldest postponed time, so that all nodes see it.
+
+        The result stays the same object until a change.
+        """
+        logged = self._open_gaps.backlog or None
+        if logged is None and not self._checkpoints.backlog:
+            return others
+        last_others, last_logged, last_version = self._shown_for
+        if last_others is others and last_logged is logged and last_version == self._checkpoints.version:
+            return self._shown
+        self._shown_for = (others, logged, self._checkpoints.version)
+        waits = dict(others)
+        for name, at in self.list_oldest().items():
+            queued = others.get(name, ())
+            if all(each.scheduled_at != at for each in queued):
+                waits[name] = (*queued, WaitingAttempt(name, at, 0, at, POSTPONED))
+        if waits != self._shown:
+            self._shown = MappingProxyType(waits)
+        return self._shown
 
     def list_needed(self, job: Job, times: TimeRange) -> list[EpochSeconds]:
         """Return the job's occurrences in ``times`` that its chain needs, so that no newer one stands in for them."""

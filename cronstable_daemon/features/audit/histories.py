@@ -470,7 +470,7 @@ class ClusterHistories:
             if (window := job.windows.pausing.find_span(at)) is not None:
                 settled = min(settled, window.start - 1)  # Its times wait in the backlog.
         has_backlog = options.on_missed is not OnMissed.SKIP or options.concurrency_policy is ConcurrencyPolicy.QUEUE
-        return min([settled, *active]) if has_backlog else settled
+        return min([settled, *active]) if has_backlog or job.windows.pausing else settled
 
 
 async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> HistoryPage:

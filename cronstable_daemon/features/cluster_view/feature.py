@@ -44,6 +44,7 @@ class ClusterViewFeature(Feature):
             retries=core.retry_manager,
             admissions=core.admission_controller,
             late_starts=core.late_start_queue,
+            postponed=core.postponed_times,
         )
         self._build_statuses(core)
         self._build_replica(core)

@@ -15,6 +15,7 @@ from cronstable.model.runs import PendingRetry, RunKey
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.memory.active import ActiveRuns
 from cronstable_daemon.engine.missed.late_starts import LateStartQueue
+from cronstable_daemon.engine.missed.postponed import PostponedTimes
 from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.features.cluster_view.rules.waits import View
@@ -31,6 +32,7 @@ class OwnWork:
     _retries: RetryManager
     _admissions: AdmissionController
     _late_starts: LateStartQueue
+    _postponed: PostponedTimes
 
     def get_view(self) -> ClusterView | None:
         """Return the election's view, or None if there is none."""
@@ -46,7 +48,9 @@ class OwnWork:
         return not self._active.is_idle or bool(self._retries.pending) or self._has_turns()
 
     def _has_turns(self) -> bool:
-        """Return True if an attempt of a job without admission rules waits, or a repeat waits in the claim log."""
+        """Return True if an attempt of a job without admission rules waits, or a repeat or a postponed time does."""
+        if self._postponed.list_oldest():
+            return True
         admissions = self._admissions
         return not all(map(admissions.covers, admissions.queue.waiting_jobs)) or bool(admissions.logged.list_repeats())
 
@@ -86,7 +90,7 @@ class OwnWork:
         if self._loaded.stopping:
             return {}, {}, {}
         waiting, pools = self._admissions.describe()
-        return self._late_starts.add_waits(waiting), pools, self._retries.pending
+        return self._postponed.add_waits(self._late_starts.add_waits(waiting)), pools, self._retries.pending
 
     def end_replaced(self, ids: Collection[str]) -> None:
         """End the runs with these ids, because their job's new owner replaces them."""

@@ -11,6 +11,7 @@ from cronstable.model.cluster_runs import Cancelled
 from cronstable_daemon.engine.admission.controller import AdmissionController
 from cronstable_daemon.engine.claims.client import ClaimLogClient
 from cronstable_daemon.engine.memory.active import ActiveRun, ActiveRuns
+from cronstable_daemon.engine.missed.catch_up import CatchUp
 from cronstable_daemon.engine.missed.late_starts import LateStartQueue
 from cronstable_daemon.engine.retry.manager import RetryManager
 from cronstable_daemon.features.cluster_view.own_work import OwnWork
@@ -30,6 +31,7 @@ class CancellableWork:
     _retries: RetryManager
     _admissions: AdmissionController
     _late_starts: LateStartQueue
+    _catch_up: CatchUp
     _claims: ClaimLogClient
 
     def describe(self, name: str) -> Work:
@@ -43,7 +45,8 @@ class CancellableWork:
         started = {run.key.run_id: _get_work_id(run) for run in runs if not run.queued}
         if (first := self._retries.get_first_run(name)) is not None:
             ids.add(first.run_id)
-        if times := [*self._admissions.list_times(name), *self._late_starts.list_backlog(name)]:
+        late = (*self._late_starts.list_backlog(name), *self._catch_up.list_cancellable(name))
+        if times := [*self._admissions.list_times(name), *late]:
             ids.add(f"{WAITING_UNTIL}{max(times)}")
         return Work(tuple(sorted(ids)), bool(self._own.is_per_node(name)), started)
 
@@ -57,6 +60,7 @@ class CancellableWork:
         self._active.ends.flush(name)
         until = math.inf if ids is None else _find_waiting_until(ids)
         waiting = self._admissions.cancel(name, until, by) + self._late_starts.cancel(name, until, by)
+        waiting += self._catch_up.cancel(name, until, by)
         if ids is not None:
             # A waiting attempt may have started since it was named.
             ids = set(ids)

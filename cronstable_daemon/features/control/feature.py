@@ -145,6 +145,7 @@ def _build_cancel_commands(core: Components, view: ClusterViewFeature) -> Cancel
         retries=core.retry_manager,
         admissions=core.admission_controller,
         late_starts=core.late_start_queue,
+        catch_up=core.catch_up,
         claims=core.claim_log_client,
     )
     return CancelCommands(

@@ -129,7 +129,8 @@ class RenamedWaits(RunObserver):
             self._end(skip)
 
     def _find_obstacle(self, skip: _Skip, job: Job) -> str | None:
-        if (skip.name, skip.at) not in self._queue.dropped:
+        is_postponed = job.windows.pausing.find_span(skip.at) is not None
+        if (skip.name, skip.at) not in self._queue.dropped and not is_postponed:
             return "the new name does not catch it up"
         if job.options.only_if_last_succeeded:
             return "a rerun would ignore onlyIfLastSucceeded"

@@ -237,6 +237,21 @@ async def pooled(job):
     return classify((on_time, job.messages), kept=(["failing"], ["failing"]), lost=([], ["failing"]))
 
 
+WINDOW = {"maintenance": [{"name": "db", "schedule": at(-20), "for": RETRY_AT + 20, "jobs": ["in_window*"]}]}
+
+
+@fact("a time in a window", schedule=at(0), sections=WINDOW)
+async def in_window(job):
+    await job.wait_until(END)
+    return classify(job.starts, kept=[RETRY_AT], lost=[])
+
+
+@fact("a window's child", after="in_window_parent", others=[make_parent("in_window_parent")], sections=WINDOW)
+async def in_window_child(job):
+    await job.wait_until(END)
+    return classify(job.starts, kept=[RETRY_AT], lost=[])
+
+
 # -- starts that must not happen
 
 

@@ -42,6 +42,8 @@ that a cron line was told      | kept     kept    -       kept   kept      told 
 a waiting retry                | kept     kept    kept    kept   kept      told    kept
 a waiting child                | kept     kept    kept    kept   kept      kept    kept
 a pool's maxWaitSeconds        | -        -       kept    kept   kept      lost    -
+a time in a window             | kept     kept    kept    kept   kept      kept    kept
+a window's child               | kept     kept    kept    kept   kept      kept    kept
 a pause                        | kept     kept    kept    kept   kept      kept    kept
 a hold                         | kept     kept    kept    kept   kept      kept    kept
 a failure that a rerun settles | kept     kept    kept    kept   kept      kept    kept

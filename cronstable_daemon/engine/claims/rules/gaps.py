@@ -295,6 +295,10 @@ class GapTracker:
         """Return True while the skip of an occurrence in the backlog is not logged."""
         return (job, at) in self._skips
 
+    def has_skips(self, job: str) -> bool:
+        """Return True while any such skip of the job is not logged."""
+        return any(name == job for name, _ in self._skips)
+
     def covers(self, job: str, at: EpochSeconds, ledger: Ledger) -> bool:
         """Return True if an occurrence is undecided, or in the backlog."""
         return self.is_undecided(job, at, ledger) or at in self._list_all(job, ledger)
