@@ -11,8 +11,8 @@ from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeE
 from cronstable_daemon.cli.remote.node_options import EPILOG, node_options, reason_option, tag_option
 from cronstable_daemon.cli.terminal import format_time
 from cronstable_daemon.http_api.actions import MutedJson
-from cronstable_daemon.http_api.refusal_codes import Code
 from cronstable_daemon.http_api.field_refusals import MAX_PAUSE_SECONDS
+from cronstable_daemon.http_api.refusal_codes import Code
 
 _BAD_LENGTH: Final = (
     f"a mute must end within the next {MAX_PAUSE_SECONDS // 86_400}d; for longer, set `alert: {{enabled: false}}`"
@@ -95,6 +95,8 @@ def unmute_command(
     JOB is a name, or a pattern with * and ?. After `mute --all`, --all ends only that mute, and each job keeps its own
     mute. Otherwise --all ends every mute.
 
+    It does not end the mute of a maintenance window. To end one early, edit it in the files.
+
     \b
     cronstable unmute 'report-*' sync
     cronstable unmute --all
@@ -104,7 +106,9 @@ def unmute_command(
     selection = control.select(node, jobs, tags, is_all)
     response, accepted = _send(node, "unmute", jobs, selection, {}, yes=yes or not is_all)
     text = f"unmuted {_name_jobs(jobs, selection, response)}"
-    if not selection and not response.get("count"):
+    if response.get("in_maintenance"):
+        text += ", apart from the maintenance window"
+    elif not selection and not response.get("count"):
         text = f"{jobs[0]} was not muted"
     control.show_answer(response, as_json, text)
     control.show_others(response, "unmute", accepted)

@@ -1,5 +1,6 @@
 """The endpoints that pause and mute jobs, and that drain this node."""
 
+import fnmatch
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -7,8 +8,20 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import Done, Drain, MuteJobs, Pause, PauseJobs, Resume, ResumeJobs, Undrain, UnmuteJobs
+from cronstable.api import (
+    Done,
+    Drain,
+    HostSnapshot,
+    MuteJobs,
+    Pause,
+    PauseJobs,
+    Resume,
+    ResumeJobs,
+    Undrain,
+    UnmuteJobs,
+)
 from cronstable_daemon.builtin.web.documents.jobs import describe_pause, join_names
+from cronstable_daemon.builtin.web.documents.maintenance import explain_kept_mutes, explain_kept_pauses
 from cronstable_daemon.builtin.web.documents.pauses import describe_effects
 from cronstable_daemon.builtin.web.endpoints.job_tags import find_tagged
 from cronstable_daemon.builtin.web.endpoints.pause_parts import run_in_parts
@@ -49,8 +62,11 @@ class ControlEndpoints:
 
     @post("/jobs/{name}/resume", "End the pause of a job, if it has one", PausedJson, 404, 409, body=ReasonJson)
     async def _resume(self, request: web.Request) -> web.Response:
-        done = await self._context.run_command(request, Resume(request.match_info["name"]))
-        return self._respond_paused(request, done, pause=None)
+        name = request.match_info["name"]
+        done = await self._context.run_command(request, Resume(name))
+        change = self._describe_change(request, done, None, noun="pause", has_count=False)
+        kept = explain_kept_pauses(self._context.host.snapshot(), [name])
+        return respond_json(PausedJson(paused=None, **_add_window(change, kept)))
 
     @post("/pause", "Pause several jobs, or all", PausedJson, 400, 404, 409, body=PauseJobsJson)
     async def _pause_jobs(self, request: web.Request) -> web.Response:
@@ -65,7 +81,10 @@ class ControlEndpoints:
     async def _resume_jobs(self, request: web.Request) -> web.Response:
         body = await read_body(request, ResumeJobsJson)
         done = await self._run_for_jobs(request, body, ResumeJobs(*_parse_selection(body)), alias="")
-        return self._respond_paused(request, done, pause=None, has_count=True)
+        change = self._describe_change(request, done, None, noun="pause", has_count=True)
+        snapshot = self._context.host.snapshot()
+        kept = explain_kept_pauses(snapshot, _list_selected(snapshot, body))
+        return respond_json(PausedJson(paused=None, **_add_window(change, kept)))
 
     @post("/mute", "Suppress the messages about the failures of jobs", MutedJson, 400, 404, 409, body=MuteJobsJson)
     async def _mute(self, request: web.Request) -> web.Response:
@@ -82,7 +101,9 @@ class ControlEndpoints:
         body = await read_body(request, ResumeJobsJson)
         done = await self._run_for_jobs(request, body, UnmuteJobs(*_parse_selection(body)), alias="")
         change = self._describe_change(request, done, None, noun="mute", has_count=True)
-        return respond_json(MutedJson(muted=None, **change))
+        snapshot = self._context.host.snapshot()
+        kept = explain_kept_mutes(snapshot, _list_selected(snapshot, body))
+        return respond_json(MutedJson(muted=None, **_add_window(change, kept)))
 
     async def _run_for_jobs(
         self, request: web.Request, body: ResumeJobsJson, command: PauseJobs | ResumeJobs, alias: str
@@ -98,12 +119,9 @@ class ControlEndpoints:
         return await run_in_parts(replace(command, jobs=tuple(names), patterns=()), run)
 
     def _respond_paused(
-        self, request: web.Request, done: Done, pause: Pause | None, *, has_count: bool = False
+        self, request: web.Request, done: Done, pause: Pause, *, has_count: bool = False
     ) -> web.Response:
-        """Answer a pause, or a resume if ``pause`` is None."""
-        state = None
-        if pause is not None:
-            state = describe_pause(replace(pause, protected_until=pause.until) if pause.protect else pause)
+        state = describe_pause(replace(pause, protected_until=pause.until) if pause.protect else pause)
         change = self._describe_change(request, done, pause, noun="pause", has_count=has_count)
         return respond_json(PausedJson(paused=state, **change))
 
@@ -163,6 +181,22 @@ class ControlEndpoints:
         by = join_names(caller.name, alias) if caller.authenticated else join_names(alias or caller.name, alias="")
         note = body.get("note") or body.get("reason") or ""
         return Pause(job, until, note[:MAX_NOTE_LENGTH], since=now, by=by, channel="api", protect=protect), alias
+
+
+def _list_selected(snapshot: HostSnapshot, body: ResumeJobsJson) -> list[str]:
+    """Return the jobs that an accepted request selects."""
+    jobs, patterns = _parse_selection(body)
+    if tags := body.get("tags"):
+        return find_tagged(snapshot, tags, jobs + patterns)
+    matches = (name for pattern in patterns for name in fnmatch.filter(snapshot.jobs, pattern))
+    return [*dict.fromkeys([*jobs, *matches])]
+
+
+def _add_window(change: ChangeJson, kept: str | None) -> ChangeJson:
+    """Add the warning that a maintenance window outlasts the command."""
+    if kept is None:
+        return change
+    return {**change, "warning": "; ".join(filter(None, [change.get("warning"), kept])), "in_maintenance": True}
 
 
 def _parse_selection(body: ResumeJobsJson) -> tuple[tuple[str, ...], tuple[str, ...]]:
