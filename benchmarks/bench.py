@@ -166,7 +166,7 @@ def measure_size(scenario: Scenario, options: argparse.Namespace, jobs: int) -> 
                 if i in failures:
                     continue
                 try:
-                    samples[i].append(scenario.measure(Case(program, jobs, options.timeout)))
+                    samples[i].append(scenario.measure(Case(program, jobs, options.timeout, options.windows)))
                 except MeasurementFailed as error:
                     failures[i] = str(error)
     return [failures.get(i) or summarize(rows) for i, rows in enumerate(samples)]
@@ -243,6 +243,7 @@ def parse_options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     add("--timeout", type=_parse_count, default=60, help="seconds to wait for a start or takeover (default: 60)")
     add("--seconds", type=_parse_count, default=60, help="the duration of idle, sustained and pool (default: 60)")
     add("--due", type=_parse_count, default=1000, help="the number of jobs in a burst (default: 1000)")
+    add("--windows", type=_parse_count, default=0, help="add so many maintenance windows, none of them open")
     add("--slot", type=_parse_count, default=5, help="the seconds for a burst of shell commands (default: 5)")
     add("--bursts", type=_parse_count, default=5, help="the number of bursts for a runner (default: 5)")
     add("--signal", choices=("KILL", "TERM", "STOP"), default="KILL", help="what the leader is sent (default: KILL)")

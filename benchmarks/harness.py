@@ -22,11 +22,15 @@ class MeasurementFailed(Exception):
 
 @dataclass(frozen=True)
 class Case:
-    """A program and its number of jobs. ``timeout`` limits each wait, in seconds."""
+    """A program and its number of jobs. ``timeout`` limits each wait, in seconds.
+
+    ``windows`` is the number of maintenance windows that cover the jobs. None of them is open.
+    """
 
     program: str
     jobs: int
     timeout: float
+    windows: int = 0
 
 
 @contextmanager
@@ -56,6 +60,20 @@ def write_config(path: Path, sections: Mapping[str, object], active: list[str], 
         for i in range(total - len(active)):
             month = (today.month + 2 + i // (60 * 24 * 28) % 8) % 12 + 1
             file.write(format_job(f"idle-{i}", ["true"], f"{i % 60} {i // 60 % 24} {i // 1440 % 28 + 1} {month} *"))
+
+
+def list_windows(count: int) -> list[dict[str, object]]:
+    """Return weekly windows in three days. Half of them cover all jobs, and each of the others a tenth."""
+    day = (date.today().isoweekday() + 3) % 7
+    return [
+        {
+            "name": f"window-{i}",
+            "schedule": f"0 {i % 20} * * {day}",
+            "for": "1h",
+            "jobs": [f"*{i % 10}" if i % 2 else "*"],
+        }
+        for i in range(count)
+    ]
 
 
 def wait_for[T](probe: Callable[[], T | None], what: str, timeout: float) -> T:
@@ -126,6 +144,8 @@ def run_daemon(case: Case, active: list[str], port: int | None = None, **section
     port = port or find_free_ports(1)[0]
     with create_directory() as directory:
         config, log = directory / "jobs.yaml", directory / "log"
+        if case.windows:
+            sections["maintenance"] = list_windows(case.windows)
         write_config(config, {"web": {"listen": [f"http://127.0.0.1:{port}"]}, **sections}, active, case.jobs)
         command, started = [case.program, "-c", str(config)], time.monotonic()
         with log.open("wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
