@@ -2,6 +2,7 @@
 
 import json
 import queue
+import re
 import threading
 from contextlib import redirect_stdout
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -116,6 +117,9 @@ def test_the_dashboard_shows_runner_handle_and_reason_but_no_process(cluster, op
     expect(page.locator("#panel .handle")).to_have_text(cluster.failed)
     row = page.locator("[role=row][data-job=fails]")
     expect(row.locator(".tag")).to_have_text("http")
-    expect(row.locator(".exit")).to_have_text("answered 503 Service Unavailable")
+    expect(row.locator(".exit")).to_have_text(re.compile(r"^\S+ answered 503 Service Unavailable$"))
+    page.goto(f"{url}#/jobs")
+    words, cell = (row.locator(part).bounding_box() for part in (".exit", ".c-last"))
+    assert words["x"] + words["width"] <= cell["x"] + cell["width"], "the end of the words is what has happened"
     page.goto(f"{url}#/jobs/job/local/resources")
     expect(page.locator("#panel h3")).to_have_text(["Schedule", "Resources"])

@@ -38,6 +38,8 @@ MAX_COUNTDOWN_AGE: Final[Seconds] = 0.2
 """Seconds for which a body is reused if only its countdowns have changed."""
 ENTRIES_PER_TURN: Final = 20
 """Number of job entries encoded in a row before the event loop runs other work."""
+CHECKS_PER_TURN: Final = 500
+"""The same for entries that are only checked for a change."""
 
 # Tuples compare their items by identity first, so comparing the unchanged parts of two snapshots is cheap.
 _get_status_inputs = attrgetter("next_fires", "live", "waiting")
@@ -118,7 +120,9 @@ class JobsDocument:
         members = list_members(snapshot)
         waiting_by_job = find_waiting(snapshot, self._node)
         retries_by_job = find_retries(snapshot, self._node)
-        for name, job in snapshot.jobs.items():
+        for count, (name, job) in enumerate(snapshot.jobs.items(), start=1):
+            if count % CHECKS_PER_TURN == 0:
+                await anyio.lowlevel.checkpoint()
             runs = get_job_runs(snapshot, job, self._node)
             retries = retries_by_job.get(name, ())
             scopes = snapshot.scopes.get(name, ())

@@ -49,6 +49,7 @@ import { describePause } from "./job/about.js";
 import { Selection } from "./selection.js";
 import { renderRowTags } from "./tags.js";
 
+const END_COLUMN_LENGTH = 22; // about as many characters fit the column of the last run
 const FILTERS = [
   ["all", "all", () => true],
   ["failing", "failed", (job) => Boolean(job.incident) && job.health !== "undone"],
@@ -505,12 +506,14 @@ export function renderChip(state) {
   return h("span", { class: `chip ${tone}` }, renderIcon(icon), text);
 }
 
-/** Render a run's end for a narrow column. A runner's words are cut at their start, which has a server or an id. */
+/** Render a run's end for a narrow column. A runner's long words lose their start, which has a server or an id. */
 function renderEnd(run) {
   const text = getShortEnd(run);
+  const end = h("span", { class: `exit o-${run.outcome}` }, text);
+  const isRunnersSentence = run.handle && run.short_explanation === run.explanation && text.length > END_COLUMN_LENGTH;
+  if (isRunnersSentence) return h("span", { class: "cut-start", title: text }, h("bdi", {}, end));
   const took = run.duration === null || run.exit_code === -100 ? "" : ` in ${formatDuration(run.duration)}`;
-  const end = [h("span", { class: `exit o-${run.outcome}` }, text), renderDim(took)];
-  return run.handle ? h("span", { class: "cut-start", title: text }, h("bdi", {}, end)) : end;
+  return [end, renderDim(took)];
 }
 
 /** Return the name of a run in its runner's engine, or null if it has none. */
