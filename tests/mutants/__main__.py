@@ -23,7 +23,7 @@ from pathlib import Path
 from msgspec import Struct, convert
 
 ROOT = Path(__file__).resolve().parents[2]
-NOT_COPIED = shutil.ignore_patterns(".git", ".venv", ".demo", ".*_cache", "__pycache__")
+NOT_COPIED = shutil.ignore_patterns(".git", ".venv", ".demo", ".*_cache", "__pycache__", "node_modules")
 TIMEOUT = 300
 """The seconds that one run of pytest may take."""
 CLEANUP_TIMEOUT = 20

@@ -71,7 +71,7 @@ async def test_a_manual_run_starts(crontab):
         assert len(site.starts) == 1
 
 
-@pytest.mark.parametrize(("setup", "times"), [(Guide, [60, 120]), (OneMachine, [])])
+@pytest.mark.parametrize(("setup", "times"), [(Guide, [60, 120]), (GossipCluster, [60, 120]), (OneMachine, [])])
 @virtual
 async def test_a_job_that_fails_over_is_not_skipped(crontab, setup, times):
     crontab.write_text(LINE)

@@ -134,6 +134,19 @@ async def test_on_missed_catches_up_with_the_children_when_the_store_is_back(key
 
 
 @virtual
+async def test_a_time_whose_deadline_has_passed_in_the_outage_is_not_caught_up():
+    keys = LOCK | {"onMissed": "run-all", "startingDeadlineSeconds": 60}
+    async with make_site(Split, keys, schedule="0,1 8 * * *", lasts=2).running() as site:
+        await start_nodes(site)
+        await site.wait_until(-10)
+        site.state_server.is_down = True
+        await site.wait_until(80)
+        site.state_server.is_down = False
+        await site.wait_until(120)
+        assert list_starts(site) == [60]
+
+
+@virtual
 async def test_a_failure_holds_the_rest_of_the_catch_up():
     async with make_site(Split, HOLD | {"onMissed": "run-all"}, schedule="0,1 8 * * *", lasts=2).running() as site:
         site.failing.add("job")
