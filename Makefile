@@ -35,7 +35,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install venv lint lint-ansible format typecheck quick test test-slow test-release test-newest coverage mutants pytest bench compare years endurance test-kubernetes test-apiserver test-pods bench-pods test-install test-image test-hosts dist snapshot-excused clean
+.PHONY: help install venv lint lint-ansible format typecheck quick test-map test test-page test-slow test-release test-newest coverage mutants pytest bench compare years endurance test-kubernetes test-apiserver test-pods bench-pods test-install test-image test-hosts dist snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -75,6 +75,16 @@ lint-ansible: $(ANSIBLE)/bin/ansible-lint ## run ansible-lint and mypy --strict 
 	cd packaging/ansible && PATH="$(CURDIR)/$(ANSIBLE)/bin:$$PATH" LC_ALL=C.UTF-8 ansible-lint --offline --profile production --strict --project-dir .
 	$(BIN)/mypy $(ROLE)
 
+# A lock file would name the registry of the machine that wrote it.
+node_modules: package.json
+	@command -v npm >/dev/null || { echo "Node.js 26 is not installed: micromamba install -c conda-forge nodejs=26"; exit 1; }
+	npm install --silent --no-package-lock --no-audit --ignore-scripts
+	touch $@
+
+test-page: node_modules ## run ESLint and the tests of the dashboard's rules; needs Node.js 26, and no browser
+	npx eslint cronstable_daemon/builtin/web/ui tests/page tests/browser/*.js
+	node --test 'tests/page/*.test.js'
+
 typecheck: $(READY) ## run mypy --strict on the sources
 	$(BIN)/mypy $(SOURCES)
 
@@ -88,11 +98,16 @@ pytest: $(READY) ## run tests only; select with PYTEST_ARGS="tests/unit -x"
 # Where `make quick` looks for changes. By default they are the uncommitted ones, or else the last commit.
 BASE ?=
 
-quick: $(READY) ## run ruff, the unit tests and scenarios of the changed folders, and a few seeds; BASE=main compares with main
+quick: $(READY) ## run ruff, the tests that cover the changed files, and a few seeds; BASE=main compares with main
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	@changed=$$($(BIN)/python -m tests.changed $(BASE)) && set -- $$changed tests/seeded/test_seeds.py && echo "selected: $$*" && \
 	$(PYTEST) -n $(QUICK_WORKERS) -m "$(IN_MAKE_QUICK)" "$$@" $(PYTEST_ARGS)
+
+test-map: $(READY) ## record which tests cover each file, for `make quick`, into tests/covering.txt (half an hour)
+	folder=$$(mktemp -d) && trap 'rm -rf "$$folder"' EXIT && \
+	$(PYTEST) -n $(QUICK_WORKERS) -m "$(IN_MAKE_QUICK)" -p tests.covering --record-lines="$$folder" && \
+	$(BIN)/python -m tests.covering "$$folder"
 
 # One collection compiles the tests. Otherwise each worker would compile them.
 $(VENV)/.compiled: $(READY)

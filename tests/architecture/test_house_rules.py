@@ -14,7 +14,7 @@ def list_tracked_files(repo: Path) -> list[Path]:
         return [repo / name for name in names if (repo / name).is_file()]
     # A source archive has no git index, so use all files except build products.
     caches = {".hypothesis", ".mypy_cache", ".pytest_cache", ".ruff_cache", ".import_linter_cache", "__pycache__"}
-    hidden = caches | {".venv", ".demo", "build", "dist"}
+    hidden = caches | {".venv", ".demo", "build", "dist", "node_modules"}
     return [p for p in repo.rglob("*") if p.is_file() and not hidden & set(p.relative_to(repo).parts)]
 
 

@@ -5,9 +5,7 @@ from playwright.sync_api import expect
 
 from tests.browser.checks import AXE, CLUSTER, FLEET, VIOLATIONS
 
-pytestmark = pytest.mark.skipif(
-    not AXE.exists(), reason="axe is not installed: npm install --no-save --prefix . axe-core@4"
-)
+pytestmark = pytest.mark.skipif(not AXE.exists(), reason="axe is not installed: make node_modules")
 
 OUTPUT = "for n in 1 2 3 4 5 6; do printf '\\033[3%sm%s\\033[0m\\n' $n colour; done"
 JOBS = (

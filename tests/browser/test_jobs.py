@@ -423,33 +423,6 @@ def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_
     expect(rows(page).first).to_contain_text("beat")
 
 
-WEEK = """async (at) => {
-    const [format, planning] = [await import("/ui/format.js"), await import("/ui/planning.js")];
-    const now = Date.now;
-    Date.now = () => Date.parse(at); // restored before the page can measure the clock skew
-    format.useUtc(false);
-    const days = planning.groupByDay([], 200).days.map(([day]) => day);
-    Date.now = now;
-    return days;
-}"""
-
-
-@pytest.mark.parametrize(
-    ("at", "first", "last"),
-    [("2027-03-27T22:30:00Z", 27, "2027-04-02"), ("2027-10-29T22:30:00Z", 30, "2027-11-05")],
-    ids=["forward", "back"],
-)
-def test_a_week_has_seven_days_also_when_clocks_change(
-    node: Any, open_page: Any, at: str, first: int, last: str
-) -> None:
-    page = open_page(node.url, zone="Europe/Berlin")
-    days = page.evaluate(WEEK, at)
-    assert len(days) == len(set(days)) == 7
-    assert int(days[0][-2:]) == first
-    assert int(days[1][-2:]) == first + 1
-    assert days[-1] == last
-
-
 def test_resource_use_is_charted(daemons: Any, open_page: Any) -> None:
     node = daemons(
         {"name": "busy", "command": "sleep 300", "monitorResources": {"interval": 0.1}},

@@ -395,22 +395,3 @@ def test_a_long_grid_reads_only_its_visible_rows_and_works_by_keyboard(nights, o
     expect(page.locator(".totals")).to_have_text("2,001 due: 1 not done, 2,000 ok")
     expect(page.get_by_role("rowheader")).to_have_text(["job-1999"])
     expect(page.locator(".grid .f-missed")).to_have_attribute("title", re.compile("on b: downtime\n1 not done, 1 ok"))
-
-
-EDGES = """async ([kind, end]) => {
-    const [format, periods] = [await import("/ui/format.js"), await import("/ui/audit/periods.js")];
-    format.useUtc(false);
-    const edges = periods.listEdges(kind, end, 0);
-    return [new Date(edges[0]).toISOString(), edges.length - 1, (edges.at(-1) - edges[0]) / 3600000];
-}"""
-
-
-def test_the_columns_follow_the_clock_changes_of_the_readers_zone(nights, open_page):
-    page = open_page(f"{nights.follower.url}#/cluster", zone="Europe/Berlin")
-    expected = {
-        ("day", "2027-03-28"): ["2027-03-27T23:00:00.000Z", 23, 23],
-        ("day", "2027-10-31"): ["2027-10-30T22:00:00.000Z", 25, 25],
-        ("week", "2027-11-01"): ["2027-10-25T22:00:00.000Z", 7, 169],
-        ("month", "2027-04-01"): ["2027-03-02T23:00:00.000Z", 30, 719],
-    }
-    assert {period: page.evaluate(EDGES, period) for period in expected} == expected

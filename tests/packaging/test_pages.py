@@ -57,7 +57,7 @@ def test_every_command_block_is_accounted_for(page):
 def checkout(tmp_path_factory):
     """A git repository with a copy of the working tree."""
     path = tmp_path_factory.mktemp("clone") / "cronstable"
-    shutil.copytree(REPO, path, ignore=shutil.ignore_patterns(".*", "__pycache__", "dist"))
+    shutil.copytree(REPO, path, ignore=shutil.ignore_patterns(".*", "__pycache__", "dist", "node_modules"))
     script = "git init -q && git add . && git -c user.name=test -c user.email=test@localhost commit -qm copy"
     subprocess.run(script, shell=True, cwd=path, check=True)
     return path

@@ -52,7 +52,7 @@ const views = {
   timeline: new TimelineView(model, api, actions),
   runs: new RunsView(model, api, actions),
   cluster: new ClusterView(model, api, actions),
-  schedule: new PlanningView(model, api, actions),
+  schedule: new PlanningView(api, actions),
 };
 const drawer = new Drawer(getElement("drawer"), model, api, { ...actions });
 let current = null;

@@ -25,14 +25,12 @@ const ICAL_TIME = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/;
 
 export class PlanningView {
   title = "Schedule";
-  #model;
   #api;
   #actions;
   #ticks = 0;
   #plan = null;
 
-  constructor(model, api, actions) {
-    this.#model = model;
+  constructor(api, actions) {
     this.#api = api;
     this.#actions = actions;
   }
