@@ -1,44 +1,19 @@
-"""Prints the tests of the folders that have changed, for ``make quick``: ``python -m tests.changed [BASE]``.
+"""Prints the tests that cover the changed files, for ``make quick``: ``python -m tests.changed [BASE]``.
 
 Without BASE, the changes are the uncommitted ones, or else those of the last commit.
 """
 
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
 
-KINDS = ("unit", "scenarios", "integration")
-RELATED = {
-    "api": ["architecture/test_public_surface.py"],
-    "assembly": ["scenarios/daemon"],
-    "builtin": ["unit/config"],
-    "check_ins": ["scenarios/reporting"],
-    "cluster": ["unit/test_facades.py"],
-    "control": ["scenarios/access"],
-    "cron": ["scenarios/schedule"],
-    "dispatcher": ["scenarios/gate", "scenarios/stories"],
-    "ending": ["scenarios/recovery", "scenarios/retry", "scenarios/runs"],
-    "flow": ["scenarios/admission"],
-    "gate": ["scenarios/control"],
-    "gossip": ["scenarios/leaseless"],
-    "heartbeat": ["scenarios/reporting"],
-    "leadership": ["unit/election", "unit/test_facades.py"],
-    "lifecycle": ["scenarios/daemon"],
-    "messages": ["scenarios/reporting"],
-    "model": ["scenarios/audit/test_one_state.py"],
-    "monitors": ["scenarios/week"],
-    "process": ["scenarios/runs"],
-    "repairs": ["scenarios/audit"],
-    "reporting": ["scenarios/audit/test_one_state.py", "scenarios/recovery"],
-    "scope": ["scenarios/state", "unit/engine/state"],
-    "statsd": ["scenarios/daemon/test_observers.py"],
-    "web": ["scenarios/access"],
-}
-"""The tests that cover a part of the product, but are named after another."""
-STORIES = Path("tests/scenarios/stories")
-"""The scenarios for a part of the engine that has none of its own."""
-SURFACE = Path("tests/architecture/test_released_surfaces.py")
-"""The check of the public names, for the folders that define most of them."""
+from tests.covering import is_source, read_map
+
+FOLDER_TESTS = 4
+"""The number of test files for a source file that the map lacks."""
+SURFACES = [Path("tests/architecture/test_public_surface.py"), Path("tests/architecture/test_released_surfaces.py")]
+"""The checks of the public names, for the folders that define most of them."""
 DOCS = [Path("tests/architecture/test_docs.py"), Path("tests/architecture/test_links.py")]
 
 
@@ -55,15 +30,18 @@ def list_changes(base=None):
     return files if files or base else run_git("show", "-z", "--name-only", "--no-renames", "--format=", "-m", "HEAD")
 
 
-def find_named(name):
-    """Return the folders and files of tests that are named after a part of the product, and the related ones."""
-    # tests/unit/builtin mirrors cronstable_daemon/builtin, and not cronstable/builtin.
-    patterns = [] if name == "builtin" else [f"{name}/", f"test_{name}.py"]
-    named = [path for kind in KINDS for pattern in patterns for path in Path("tests", kind).rglob(pattern)]
-    return named + [Path("tests", path) for path in RELATED.get(name, ())]
+def find_covering(path, covering):
+    """Return the tests of a source file. One that is new, or has no function, gets the commonest of its folder."""
+    if str(path) in covering:
+        return covering[str(path)]
+    for folder in path.parents:
+        counts = Counter(test for source, tests in covering.items() if folder in Path(source).parents for test in tests)
+        if counts:
+            return [test for test, _ in counts.most_common(FOLDER_TESTS)]
+    return []
 
 
-def find_tests(path):
+def find_tests(path, covering):
     match path.with_suffix("").parts:
         case [*_, name] if name.startswith("test_") and path.suffix == ".py":
             return [path]
@@ -71,26 +49,19 @@ def find_tests(path):
             return [Path("tests/packaging/test_role.py")]
         case [folder, *_] if folder in ("docs", "example") or path.suffix == ".md":
             return DOCS
-        case ["plugins", plugin, *_]:
-            return [Path("plugins", plugin, "tests"), *find_named(plugin.removeprefix("cronstable-"))]
-        case ["cronstable_daemon", "engine", name, *_]:
-            tests = find_named(name)
-            return tests if any("scenarios" in test.parts for test in tests) else [*tests, STORIES]
-        case ["cronstable", "api" | "cluster" | "leadership" | "model" | "plugin" | "testing" as name, *_]:
-            return [*find_named(name), SURFACE]
-        case ["cronstable_daemon", "builtin" | "features", name, *_]:
-            return find_named(name)
-        case ["cronstable" | "cronstable_daemon", name, *_]:
-            return find_named(name)
-        case ["tests", _, _, *_] if any(path.parent.glob("test_*.py")):
+        case ["cronstable", "api" | "cluster" | "leadership" | "model" | "plugin" | "testing", *_]:
+            return [*find_covering(path, covering), *SURFACES]
+        case _ if is_source(str(path)):
+            return find_covering(path, covering)
+        case ["tests" | "plugins", _, _, *_] if any(path.parent.glob("test_*.py")):
             return [path.parent]
     return []
 
 
-def select_tests(files):
-    found = {test for file in files for test in find_tests(Path(file)) if test.exists()}
-    return sorted(str(test) for test in found if found.isdisjoint(test.parents))
+def select_tests(files, covering):
+    found = {Path(test) for file in files for test in find_tests(Path(file), covering)}
+    return sorted(str(test) for test in found if test.exists() and found.isdisjoint(test.parents))
 
 
 if __name__ == "__main__":
-    print(*select_tests(list_changes(*sys.argv[1:])))
+    print(*select_tests(list_changes(*sys.argv[1:]), read_map()))
