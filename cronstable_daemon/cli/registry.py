@@ -67,7 +67,7 @@ COMMANDS: Final = {
     "init": Subcommand(Task.WRITE, "write a commented starter configuration", "init:init_command"),
     "import": Subcommand(Task.WRITE, "convert a crontab or other schedules to YAML", "importers:import_command"),
     "explain": Subcommand(Task.WRITE, "explain a cron expression in plain words", "schedule_tools:explain_command"),
-    "diff": Subcommand(Task.WRITE, "compare a node's jobs with a configuration", "remote.diff:diff_command"),
+    "diff": Subcommand(Task.WRITE, "compare a configuration with a node, or with another", "remote.diff:diff_command"),
     "schema": Subcommand(Task.WRITE, "print the JSON Schema of the configuration", "schema:schema_command"),
     "simulate": Subcommand(Task.WRITE, "test your jobs on simulated nodes, with faults", "simulate:simulate_command"),
     "test-alert": Subcommand(Task.WRITE, "send a sample through each reporter", "alert_test:alert_test_command"),

@@ -266,10 +266,18 @@ class DefinitionJson(TypedDict):
     ]
 
 
+class WindowDefinitionJson(TypedDict):
+    """A maintenance window, and the names of the jobs that it covers."""
+
+    keys: JsonObject
+    jobs: list[str]
+
+
 class DefinitionsJson(TypedDict):
     node_name: str
     job_set_id: str
     nonce: str | None
     jobs: list[DefinitionJson]
     calendars: NotRequired[JsonObject]
+    maintenance: NotRequired[dict[str, WindowDefinitionJson]]
     limited_to: NotRequired[Annotated[list[str], Meta(description="The `jobs` of the caller's token.")]]

@@ -1,10 +1,11 @@
-"""``cronstable diff``, which compares the jobs of a running node with a configuration."""
+"""``cronstable diff``, which compares a configuration with the jobs of a running node or of another one."""
 
 import json
 import os
 import shlex
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 import click
@@ -16,21 +17,27 @@ from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import Job, Json, is_every_node
 from cronstable.model.job_edits import WORK_KEYS
 from cronstable.model.policies import read_retry_policy
-from cronstable.model.printable import format_count
+from cronstable.model.printable import format_count, format_names
+from cronstable_daemon.builtin.web.documents.definitions import add_sections, describe_jobs, describe_windows
 from cronstable_daemon.builtin.web.limits.job_limit import JobLimit
 from cronstable_daemon.cli.remote.client import NodeClient, to_object, to_rows
 from cronstable_daemon.cli.remote.diff_moves import MAX_NAMES_ASKED, DiffWarning, list_moves, list_redated
 from cronstable_daemon.cli.remote.diff_renames import (
     Successors,
+    UnsetByJob,
+    find_possible,
     find_successors,
     is_file_key,
     to_mapping,
 )
+from cronstable_daemon.cli.remote.diff_windows import WindowChange, compare_windows
 from cronstable_daemon.cli.remote.history.audit import list_node_options
 from cronstable_daemon.cli.remote.history.audit_text import Reach, format_command
 from cronstable_daemon.cli.remote.history.period import DAY, Query, fetch_period
-from cronstable_daemon.cli.remote.node_options import EPILOG, node_options
+from cronstable_daemon.cli.remote.node_options import EPILOG, open_node, optional_node_options
+from cronstable_daemon.cli.remote.start_options import read_node_time
 from cronstable_daemon.cli.required_config import list_time_gaps, refuse_gaps, require_config
+from cronstable_daemon.cli.schedule_tools import read_clock
 from cronstable_daemon.cli.terminal import is_terminal, sanitize, show_json
 from cronstable_daemon.http_api.audit import AuditJson
 from cronstable_daemon.http_api.jobs import DefinitionJson, DefinitionsJson, JobJson
@@ -41,9 +48,13 @@ lazy from cronstable_daemon.cli.remote.source_locations import KeyLocator
 DIFFERENT: Final = 3
 """The exit code for a difference."""
 MAX_DATES_SHOWN: Final = 10
+MAX_NAMES_SHOWN: Final = 10
 LONG_DIFF: Final = 10
 """From so many jobs and warnings on, the output ends with their totals."""
 AUDITED_SECONDS: Final = 7 * DAY
+_OWN_TOKEN: Final = "local"
+"""Seals the hidden values of an older configuration. These seals never leave the process."""
+_COLOURS: Final = {"+": "green", "-": "red", "~": "yellow"}
 _DUE_KEYS: Final = frozenset(
     {"schedule", "timezone", "utc", "except", "onlyOn", "after", "onNodes", "clusterPolicy", "enabled"}
 )
@@ -74,7 +85,7 @@ class Difference(Struct, frozen=True):
 
     ``not_compared`` lists each job's masked keys that could not be compared. ``other`` is set if only the job-set IDs
     differ. ``calendars`` holds those that are added, removed or have other dates. All of that goes by name.
-    ``successors`` says which job gets the past of which.
+    ``successors`` says which job gets the past of which. ``windows`` has the changed maintenance windows.
     """
 
     added: tuple[Job, ...]
@@ -84,28 +95,39 @@ class Difference(Struct, frozen=True):
     other: bool
     calendars: Mapping[str, CalendarChange]
     successors: Successors
+    windows: Mapping[str, WindowChange]
 
     def list_changed(self, is_relevant: Callable[[Job, KeyChange], bool]) -> list[str]:
         """Return the names of the jobs that have a relevant change."""
         return [job.name for job in _select_changed(self.changed, is_relevant)]
 
     def __bool__(self) -> bool:
-        return bool(self.added or self.removed or self.changed or self.other or self.calendars)
+        return bool(self.added or self.removed or self.changed or self.other or self.calendars or self.windows)
+
+
+class _Baseline(Struct, frozen=True):
+    """What a configuration is compared with: a running ``node``, or an older ``config``."""
+
+    definitions: DefinitionsJson
+    read_now: Callable[[], float]
+    reach: Reach
+    node: NodeClient | None = None
+    config: Config | None = None
 
 
 @click.command("diff", epilog=EPILOG)
-@click.argument("path", metavar="CONFIG")
-@node_options
+@click.argument("paths", metavar="[OLD] CONFIG", nargs=-1, required=True)
+@optional_node_options
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 @click.pass_context
-def diff_command(context: click.Context, path: str, node: NodeClient, as_json: bool) -> int:
-    """Show how the jobs of a running node would change if it loaded CONFIG.
+def diff_command(context: click.Context, paths: tuple[str, ...], as_json: bool, **named: str | None) -> int:
+    """Show how the jobs of a running node, or those of the configuration OLD, would change with CONFIG.
 
     + marks an added job, - a removed job and ~ a changed job. > marks a job that counts as renamed, and so keeps
     its history and its hold. Each changed key is shown with its old value, new value and position in CONFIG.
-    Values of variables and secrets are never shown. They are compared only if the token has the scope `control`.
+    Values of variables and secrets are never shown. A node compares them only if the token has the scope `control`.
     Otherwise the output counts the jobs that could not be fully compared. So it does if CONFIG lacks variables or an
-    env_file; it needs no secrets. A calendar is shown with the dates that it gains and loses.
+    env_file; it needs no secrets. Changed calendars and maintenance windows are shown too.
 
     \f
     A warning names each pending retry that the edit would end, each history that it would hide, the work that it would
@@ -113,43 +135,109 @@ def diff_command(context: click.Context, path: str, node: NodeClient, as_json: b
     which a moved schedule gives two runs or none, with the command that settles it, and each job whose next run gets
     another date from a new time zone. In a cluster, it names each @reboot job that would run again.
 
+    With OLD, no node is asked, so the first three warnings are missing. Unset variables are compared by their names.
+
     \b
     cronstable diff ./cronstable.yaml --url http://node-a:8080
+    cronstable diff main/cronstable.d cronstable.d
 
-    Exit code: 0 if no difference was found, 3 if there is one, 1 if the request fails or CONFIG is invalid, 2 for
-    wrong usage.
+    Exit code: 0 if no difference was found, 3 if there is one, 1 if the request fails or a configuration is invalid, 2
+    for wrong usage.
     """
+    match paths:
+        case (path,):
+            with open_node(**named) as node:
+                config = _load(path)
+                running = node.get(DefinitionsJson, "/definitions")
+                baseline = _Baseline(running, partial(read_node_time, node), list_node_options(named, node), node=node)
+                return _report(baseline, config, _compare_with_node(running, config, node.token), as_json=as_json)
+        case (old_path, path) if not any(named.values()):
+            old, config = _load(old_path), _load(path)
+            baseline = _Baseline(_define(old), partial(read_clock, context), Reach({}, {}), config=old)
+            return _report(baseline, config, _compare_files(baseline.definitions, old, config), as_json=as_json)
+    raise click.UsageError("give one configuration and a node, or two configurations")
+
+
+def _load(path: str) -> Config:
     config = require_config(path, offline=True)
     refuse_gaps(path, list_time_gaps(config, (job.name for job in config.jobs if job.options.enabled)))
-    running = node.get(DefinitionsJson, "/definitions")
-    configured = config.job_set_id
+    return config
+
+
+def _define(config: Config) -> DefinitionsJson:
+    """Return what a node with this configuration would answer to GET /definitions."""
+    jobs = list(describe_jobs(config.jobs, sealing_key(_OWN_TOKEN.encode(), "")))
+    head = DefinitionsJson(node_name="", job_set_id=config.job_set_id, nonce="", jobs=jobs)
+    return add_sections(head, config.jobs, config.calendars)
+
+
+def _compare_files(defined: DefinitionsJson, old: Config, new: Config) -> Difference:
+    """Compare two configurations. Both lack the same variables, so a text with one is compared as it is written."""
+    # A number or a switch with an unset variable has a stand-in, which says nothing unless both sides have it.
+    before, after = _index_stand_ins(old), _index_stand_ins(new)
+    gaps = [(before | after)[key] for key in before.keys() ^ after.keys()]
+    # The job-set ID has the paths of secret files, so it differs between two copies of a folder.
+    job_set_id = old.job_set_id
+    return compare(
+        defined, new.jobs, job_set_id, _OWN_TOKEN, new.calendars, gaps, (old.unset_variables, new.unset_variables)
+    )
+
+
+def _index_stand_ins(config: Config) -> dict[Hashable, Gap]:
+    return {(gap.job, gap.path, gap.finding.variable): gap for gap in config.gaps if gap.is_guessed}
+
+
+def _compare_with_node(running: DefinitionsJson, config: Config, token: str | None) -> Difference:
+    """With a limited token, compare only its jobs and their calendars. The job-set ID covers the others too."""
+    jobs, calendars, job_set_id = config.jobs, config.calendars, config.job_set_id
     if patterns := running.get("limited_to"):
-        difference = _compare_own(running, config, tuple(patterns), node.token)
-    else:
-        difference = compare(running, config.jobs, configured, node.token, config.calendars, config.gaps)
+        limit = JobLimit(tuple(patterns))
+        jobs = tuple(job for job in jobs if job.name in limit)
+        used = {name for job in jobs for name in job.calendar_names}
+        calendars = tuple(each for each in calendars if each.name in used)
+        job_set_id = running["job_set_id"]
+        click.echo(f"cronstable: only the jobs of your token are compared: {sanitize(', '.join(patterns))}", err=True)
+    return compare(running, jobs, job_set_id, token, calendars, config.gaps, ({}, config.unset_variables))
+
+
+def _report(baseline: _Baseline, config: Config, difference: Difference, *, as_json: bool) -> int:
+    """Print the difference and its warnings, and return the exit code."""
     locator = KeyLocator(config.section_files)
-    changes_job_set = bool(difference) and running.get("job_set_id") != configured
-    at_boot = _list_reboot_jobs(config.jobs) if changes_job_set else []
-    redated = list_redated(config.jobs, difference.calendars)
-    needs_entries = difference.removed or difference.changed or at_boot or redated
-    entries = node.get_rows(JobJson, "/jobs") if needs_entries else []
-    losses = [*_list_losses(difference, entries), *_list_renamed_waits(difference.successors.renamed, entries)]
-    losses += _list_repeated(at_boot, difference.successors.renamed, entries)
-    losses += _list_left_behind(node, difference)
-    losses += _list_unreported(difference.added, config.jobs)
-    new_names = {name: name for name in (*_list_moved(difference), *redated)} | difference.successors.renamed
-    warnings = [*map(DiffWarning, losses), *list_moves(node, running, config, new_names, entries)]
+    warnings = _list_warnings(baseline, config, difference)
     if as_json:
-        ids = {"running": running.get("job_set_id"), "configured": configured}
+        ids = {"running": baseline.definitions.get("job_set_id"), "configured": config.job_set_id}
         texts: list[Json] = [_format_warning(each, Reach({}, {})) for each in warnings]
         show_json({**ids, **_to_json(difference, locator), **({"warnings": texts} if texts else {})})
     else:
         _show(difference, locator)
-        reach = list_node_options(context.params, node)
         for warning in warnings:
-            click.echo(f"cronstable: warning: {sanitize(_format_warning(warning, reach))}", err=True)
+            click.echo(f"cronstable: warning: {sanitize(_format_warning(warning, baseline.reach))}", err=True)
         _show_totals(difference, len(warnings))
     return DIFFERENT if difference else 0
+
+
+def _list_warnings(baseline: _Baseline, config: Config, difference: Difference) -> list[DiffWarning]:
+    node, running, renamed = baseline.node, baseline.definitions, difference.successors.renamed
+    changes_job_set = bool(difference) and running.get("job_set_id") != config.job_set_id
+    at_boot = _list_reboot_jobs(config.jobs) if changes_job_set else []
+    redated = list_redated(config.jobs, difference.calendars)
+    needs_entries = difference.removed or difference.changed or at_boot or redated
+    entries = node.get_rows(JobJson, "/jobs") if node is not None and needs_entries else []
+    losses = [*_list_losses(difference, entries), *_list_renamed_waits(renamed, entries)]
+    losses += _list_repeated(at_boot, renamed, _list_elected(baseline.config, entries))
+    if node is not None:
+        losses += _list_left_behind(node, difference)
+    losses += _list_unreported(difference.added, config.jobs)
+    new_names = {name: name for name in (*_list_moved(difference), *redated)} | renamed
+    return [*map(DiffWarning, losses), *list_moves(node, baseline.read_now, running, config, new_names, entries)]
+
+
+def _list_elected(old: Config | None, entries: Iterable[JobJson]) -> list[str]:
+    """Return the jobs of the older configuration or else of the node, if they are in an election."""
+    if old is None:
+        return [str(entry.get("name")) for entry in entries if "clusterPolicy" in entry]
+    has_election = old.cluster is not None and old.cluster.elect_leader
+    return [job.name for job in old.jobs] if has_election else []
 
 
 def _show_totals(difference: Difference, warnings: int) -> None:
@@ -163,16 +251,6 @@ def _format_warning(warning: DiffWarning, reach: Reach) -> str:
     if warning.command is None:
         return warning.text
     return f"{warning.text}: {format_command(warning.command, None, reach).lstrip()}"
-
-
-def _compare_own(running: DefinitionsJson, config: Config, patterns: tuple[str, ...], token: str | None) -> Difference:
-    """Compare only the jobs of a limited token, and their calendars. The job-set ID covers the others too."""
-    limit = JobLimit(patterns)
-    jobs = tuple(job for job in config.jobs if job.name in limit)
-    used = {name for job in jobs for name in job.calendar_names}
-    calendars = [each for each in config.calendars if each.name in used]
-    click.echo(f"cronstable: only the jobs of your token are compared: {sanitize(', '.join(patterns))}", err=True)
-    return compare(running, jobs, running["job_set_id"], token, calendars, config.gaps)
 
 
 def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator[str]:
@@ -191,11 +269,13 @@ def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator
         retry = entry.get("retry")
         if isinstance(retry, dict) and (name in difference.removed or _ends_retry(edited.get(name), retry["attempt"])):
             yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"
+        condition = "unless it counts as renamed, " if name in successors.possible else ""
         if name in successors.ended and entry.get("last_run"):
-            yield f"{name}: the edit hides its history from all commands but `audit`"
+            yield f"{name}: {condition}the edit hides its history from all commands but `audit`"
         is_held = "onlyIfLastSucceeded" in entry.get("health_note", "")
         if is_held and (name in successors.ended or name in successors.reused):
-            yield f"{name}: onlyIfLastSucceeded holds it, but not another job that gets its work; repair it first"
+            effect = "onlyIfLastSucceeded holds it, but not another job that gets its work"
+            yield f"{name}: {condition}{effect}; repair it first"
 
 
 def _list_renamed_waits(renamed: Mapping[str, str], entries: Iterable[JobJson]) -> Iterator[str]:
@@ -211,13 +291,10 @@ def _list_reboot_jobs(jobs: Iterable[Job]) -> list[str]:
     return [job.name for job in jobs if job.schedule.reboot and job.options.enabled and not is_every_node(job)]
 
 
-def _list_repeated(at_boot: Collection[str], renamed: Mapping[str, str], entries: Iterable[JobJson]) -> Iterator[str]:
-    """Yield a warning for each of the jobs ``at_boot`` that the node already has, if the node is in an election."""
-    for entry in entries:
-        old_name = str(entry.get("name"))
-        name = renamed.get(old_name, old_name)
-        has_election = "clusterPolicy" in entry
-        if has_election and name in at_boot:
+def _list_repeated(at_boot: Collection[str], renamed: Mapping[str, str], elected: Iterable[str]) -> Iterator[str]:
+    """Yield a warning for each of the jobs ``at_boot`` that already exists in an election."""
+    for old_name in elected:
+        if (name := renamed.get(old_name, old_name)) in at_boot:
             effect = "this @reboot job runs again when a node that was started after the edit leads"
             yield f"{name}: the edit changes the job set, so {effect}"
 
@@ -243,7 +320,8 @@ def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]
     for name in sorted(name for name in names if counts[name]):
         work = format_count(counts[name], "occurrence")
         remedy = f"repair or dismiss that first; see `cronstable audit {shlex.quote(name)} {period}`"
-        yield f"{name}: the edit leaves {work} behind as not done; {remedy}"
+        condition = "unless it counts as renamed, " if name in difference.successors.possible else ""
+        yield f"{name}: {condition}the edit leaves {work} behind as not done; {remedy}"
 
 
 def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]:
@@ -283,17 +361,21 @@ def compare(
     token: str | None,
     defined: Iterable[NamedCalendar] = (),
     gaps: Iterable[Gap] = (),
+    unset: tuple[UnsetByJob, UnsetByJob] = ({}, {}),
 ) -> Difference:
-    """Compare ``running``, the response to GET /definitions with ``token``, with these jobs and calendars."""
+    """Compare ``running``, the response to GET /definitions with ``token``, with these jobs and calendars.
+
+    ``unset`` has the variables that this machine lacks for the old jobs, and for the new ones.
+    """
     nonce, rows = running.get("nonce"), running.get("jobs")
     key = sealing_key(token.encode(), nonce) if token is not None and isinstance(nonce, str) else None
     before = {str(row.get("name")): row for row in to_rows(rows)}
     changed: list[tuple[Job, tuple[KeyChange, ...]]] = []
     not_compared: dict[str, tuple[str, ...]] = {}
-    lacking = defaultdict[str | None, set[str]](set)
+    lacking = defaultdict[str | None, list[Gap]](list)
     for gap in gaps:
         if gap.job is not None and (gap.is_unset or gap.path == ("env_file",)):
-            lacking[gap.job].add(str(gap.path[0]))
+            lacking[gap.job].append(gap)
     for job, definition in definitions(job for job in wanted if job.name in before):
         changes, unknown = _compare_job(before[job.name], job, definition, key, lacking.get(job.name, ()))
         if changes:
@@ -307,22 +389,26 @@ def compare(
     calendars = dict(_compare_calendars(to_mapping(running.get("calendars")), define_calendars(defined)))
     reworked = _select_changed(changed, lambda job, change: change.path[0] in (*WORK_KEYS, job.runner))
     successors = find_successors(before, wanted, reworked, key)
-    return Difference(added, removed, tuple(changed), not_compared, other, calendars, successors)
+    successors.possible = find_possible(successors, before, added, *unset)
+    windows = dict(compare_windows(running.get("maintenance", {}), describe_windows(wanted), names & before.keys()))
+    return Difference(added, removed, tuple(changed), not_compared, other, calendars, successors, windows)
 
 
 def _compare_job(
-    running: DefinitionJson, job: Job, definition: Definition, key: bytes | None, lacking: Collection[str]
+    running: DefinitionJson, job: Job, definition: Definition, key: bytes | None, gaps: Collection[Gap]
 ) -> tuple[list[KeyChange], list[str]]:
     """Return the job's changed keys, and the keys that cannot be compared.
 
-    ``key`` seals masked values. ``lacking`` names the keys that need a variable or a file that this machine lacks.
+    ``key`` seals masked values. ``gaps`` has the job's values that need a variable or a file that this machine lacks.
     """
     old, seals = to_mapping(running.get("keys")), to_object(running.get("hidden"))
     old_source = str(running.get("source"))
+    lacking = {str(gap.path[0]) for gap in gaps}
+    guessed = {tuple(map(str, gap.path)) for gap in gaps if gap.is_guessed}
     changes = []
     for change in _find_changes(old, definition.keys):
         has_unset_variable = change.path[0] in lacking and "${" in str(change.new)
-        if not (has_unset_variable or _is_copied(change, old_source, job.source)):
+        if not (has_unset_variable or change.path in guessed or _is_copied(change, old_source, job.source)):
             changes.append(change)
     unknown = sorted(lacking)
     for name in definition.hidden:
@@ -411,8 +497,12 @@ def _to_json(difference: Difference, locator: KeyLocator) -> dict[str, Json]:
     }
     if renamed := difference.successors.renamed:
         document["renamed"] = {**renamed}
+    if possible := difference.successors.possible:
+        document["maybe_renamed"] = {old: [*each.jobs[:MAX_NAMES_SHOWN]] for old, each in possible.items()}
     if calendars:
         document["calendars"] = calendars
+    if difference.windows:
+        document["maintenance"] = {name: change.to_json() for name, change in difference.windows.items()}
     return document
 
 
@@ -441,11 +531,28 @@ def _show(difference: Difference, locator: KeyLocator) -> None:
     for text in _describe_renames(difference.successors):
         print_line(f"> {sanitize(text)}", "cyan")
     for name, calendar in difference.calendars.items():
-        colour = {"+": "green", "-": "red", "~": "yellow"}[calendar.sign]
-        print_line(f"{calendar.sign} calendar {sanitize(name)}", colour)
+        print_line(f"{calendar.sign} calendar {sanitize(name)}", _COLOURS[calendar.sign])
         if calendar.sign == "~":
             _show_dates("-", calendar.removed)
             _show_dates("+", calendar.added)
+    for name, window in difference.windows.items():
+        print_line(f"{window.sign} maintenance window {sanitize(name)}", _COLOURS[window.sign])
+        if window.sign != "-":
+            _show_window(window)
+    _show_rest(difference)
+
+
+def _show_window(window: WindowChange) -> None:
+    for key, (old, new) in window.keys.items():
+        values = [_format_value(each) for each in (old, new) if each is not None]
+        click.echo(f"    {key}: {' -> '.join(values)}")
+    for sign, jobs in (("-", window.removed), ("+", window.added)):
+        if jobs:
+            click.echo(f"    {sign} {sanitize(format_names(jobs, MAX_NAMES_SHOWN))}")
+
+
+def _show_rest(difference: Difference) -> None:
+    """Say what differs outside the definitions, and what was not compared."""
     if difference.other and difference.not_compared:
         click.echo("the job-set IDs differ: a hidden value such as a URL changes, or the names in an env_file do")
     elif difference.other:
@@ -473,6 +580,9 @@ def _describe_renames(successors: Successors) -> Iterator[str]:
         yield f"{old} -> {new}: counts as a rename{condition}, so {new} gets its past occurrences"
     for old in (each for each in successors.doubtful if each not in successors.renamed):
         yield f"{old}: may count as renamed; that depends on hidden values"
+    for old, possible in successors.possible.items():
+        jobs, variables = (format_names(names, MAX_NAMES_SHOWN) for names in (possible.jobs, possible.variables))
+        yield f"{old} -> {jobs}: may be a rename, which keeps the history; to be sure, set {variables} as on the node"
 
 
 def _format_value(value: Json) -> str:

@@ -1,7 +1,7 @@
 """Warns in ``diff`` of a moved schedule. The rule is in ``cronstable_daemon/model/schedule_moves.py``."""
 
 import math
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -12,7 +12,7 @@ from cronstable_daemon.cli.remote.client import NodeClient, build_job_path, to_o
 from cronstable_daemon.cli.remote.diff_calendars import OldCalendars
 from cronstable_daemon.cli.remote.diff_renames import read_old_schedule, to_mapping
 from cronstable_daemon.cli.remote.history.period import Query, fetch_period
-from cronstable_daemon.cli.remote.start_options import read_node_time, read_time
+from cronstable_daemon.cli.remote.start_options import read_time
 from cronstable_daemon.cli.terminal import convert_times
 from cronstable_daemon.http_api.audit import AuditJobJson, AuditJson
 from cronstable_daemon.http_api.jobs import DefinitionJson, DefinitionsJson, JobJson, PauseStateJson
@@ -48,7 +48,8 @@ def list_redated(jobs: Iterable[Job], changed: Container[str]) -> list[str]:
 
 
 def list_moves(
-    node: NodeClient,
+    node: NodeClient | None,
+    read_now: Callable[[], float],
     running: DefinitionsJson,
     config: Config,
     new_names: Mapping[str, str],
@@ -57,7 +58,7 @@ def list_moves(
     """Yield a warning for each second or lost run, and for each new date of a next run.
 
     ``new_names`` has the running jobs that may be due at other times, each with its name in ``config``.
-    ``statuses`` is the node's list of jobs, which has their pauses.
+    ``statuses`` is the node's list of jobs, which has their pauses. Without a ``node``, each old time counts as run.
     """
     jobs = {job.name: job for job in config.jobs}
     rows: dict[str, DefinitionJson] = {}  # by the new name
@@ -67,10 +68,10 @@ def list_moves(
             rows[name] = row
     if not rows:
         return
-    now = int(read_node_time(node))
+    now = int(read_now())
     counted = set(list_counted(jobs, config.rules))
     repairing = list_repairing(jobs, config.rules)
-    entries = _fetch_pasts(node, [str(row.get("name")) for row in rows.values()])
+    entries = {} if node is None else _fetch_pasts(node, [str(row.get("name")) for row in rows.values()])
     calendars = OldCalendars(to_mapping(running.get("calendars")))
     moves = {}
     for job in sort_checked((jobs[name] for name in rows), config.rules):
@@ -84,7 +85,7 @@ def list_moves(
         if (entry := entries.get(str(row.get("name")))) is not None:
             move = _add_past(move, entry)
         moves[job.name] = move
-    if running.get("limited_to"):
+    if node is not None and running.get("limited_to"):
         children = [str(row.get("name")) for name, row in rows.items() if config.rules.list_required([name])]
         # Only the answer for a single job has the pauses of the ancestors that the token does not reach.
         statuses = [*statuses, *(node.get(JobJson, build_job_path(name)) for name in children[:MAX_PASTS_ASKED])]

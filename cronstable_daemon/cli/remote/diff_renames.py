@@ -2,14 +2,16 @@
 
 import os
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC
+from functools import cache
 from typing import Final
 
 from msgspec import Struct
 
 from cronstable.config.files import is_crontab
+from cronstable.config.model import UnsetVariable
 from cronstable.config.zones import find_local_zone, find_zone
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule_text
@@ -24,6 +26,17 @@ from cronstable_daemon.http_api.jobs import DefinitionJson
 
 _LINE_OPTIONS: Final = JobOptions(from_crontab=True)
 
+type UnsetByJob = Mapping[str, Sequence[UnsetVariable]]
+type _Uses = frozenset[tuple[str, str]]
+"""The keys of a job's work that use unset variables, each with such a variable."""
+
+
+class PossibleRename(Struct, frozen=True):
+    """The added ``jobs`` that may do a removed job's work, and the ``variables`` on which that depends."""
+
+    jobs: list[str]
+    variables: list[str]
+
 
 class Successors(Struct):
     """``renamed``: the new name of each job that gets another. ``ended``: the jobs that no new job continues.
@@ -31,6 +44,7 @@ class Successors(Struct):
     ``doubtful``: the jobs for which that depends on hidden values that could not be compared.
     ``reused``: the job that gets the work of each changed job. That is no rename, because a name stays in use.
     ``moved``: the job that would be the new name of an ended one, but reads its name and has another schedule.
+    ``possible``: the added jobs that may be the new name of an ended one, if this machine's unset variables fit.
     """
 
     renamed: dict[str, str] = {}
@@ -38,6 +52,7 @@ class Successors(Struct):
     doubtful: list[str] = []
     reused: dict[str, str] = {}
     moved: dict[str, str] = {}
+    possible: dict[str, PossibleRename] = {}
 
 
 def to_mapping(value: Json) -> Mapping[str, Json]:
@@ -90,6 +105,60 @@ def find_successors(
     return found
 
 
+def find_possible(
+    found: Successors, before: Mapping[str, DefinitionJson], added: Iterable[Job], old: UnsetByJob, new: UnsetByJob
+) -> dict[str, PossibleRename]:
+    """Pair the ended jobs with the ``added`` ones whose work differs only in keys that have unset variables.
+
+    ``old`` and ``new`` have those variables. One that stands at the same place on both sides leaves no doubt.
+    """
+    taken = set(found.renamed.values())
+    free = [job for job in added if job.name not in taken and not job.options.from_crontab]
+    if not (free and found.ended and (old or new)):
+        return {}
+    names = [*WORK_KEYS, *{job.runner for job in free if job.runner}]
+    folders = _list_folders((before[name] for name in found.ended), free)
+    # Thousands of generated jobs have few distinct sets of variables, so no job is compared with each other one.
+    groups: dict[_Uses, list[tuple[str, Mapping[str, Json]]]] = {}
+    for job, definition in definitions(free):
+        groups.setdefault(_list_uses(new.get(job.name, ()), names), []).append((job.name, definition.keys))
+
+    @cache
+    def index_by_work(uses: _Uses, unknown: _Uses) -> dict[str, list[str]]:
+        by_work: dict[str, list[str]] = {}
+        for name, keys in groups[uses]:
+            by_work.setdefault(_describe_work(_hide_unknown(keys, unknown), names, folders), []).append(name)
+        return by_work
+
+    possible = {}
+    for name in found.ended:
+        own_uses = _list_uses(old.get(name, ()), names)
+        for uses in groups.keys() - {own_uses}:
+            unknown = own_uses ^ uses
+            work = _describe_work(_hide_unknown(to_mapping(before[name].get("keys")), unknown), names, folders)
+            if jobs := index_by_work(uses, unknown).get(work):
+                possible[name] = PossibleRename(jobs, sorted({variable for _, variable in unknown}))
+    return possible
+
+
+def _list_uses(unset: Iterable[UnsetVariable], names: Container[str]) -> _Uses:
+    return frozenset((str(each.path[0]), each.name) for each in unset if each.path and each.path[0] in names)
+
+
+def _hide_unknown(keys: Mapping[str, Json], unknown: _Uses) -> Mapping[str, Json]:
+    """Return the keys without those that use the variables. The names in ``environment`` stay, for they are known."""
+    hidden: dict[str, Json] = {key: None for key, _ in unknown}
+    if "environment" in hidden:
+        hidden["environment"] = [*to_mapping(keys.get("environment"))]
+    return {**keys, **hidden}
+
+
+def _list_folders(rows: Iterable[DefinitionJson], jobs: Iterable[Job]) -> list[str]:
+    """Return the folders of the files that define these jobs, longest first."""
+    sources = [*(str(row.get("source")) for row in rows), *(job.source for job in jobs)]
+    return sorted({os.path.join(os.path.dirname(each), "") for each in sources}, key=len, reverse=True)
+
+
 def _select_crontab_lines(before: Mapping[str, DefinitionJson], jobs: Sequence[Job]) -> dict[str, DefinitionJson]:
     """Return the running jobs that are lines of a crontab, going by the names of their files."""
     crontabs = {_name_file(job.source) for job in jobs if job.options.from_crontab}
@@ -135,8 +204,7 @@ def _follow_work(
 ) -> None:
     """Add each job that is ``gone`` to ``found``: as renamed if an ``added`` job takes over its work, or as ended."""
     names = [*WORK_KEYS, *{job.runner for job in added if job.runner}]
-    sources = [*(str(row.get("source")) for row in gone.values()), *(job.source for job in added)]
-    folders = sorted({os.path.join(os.path.dirname(each), "") for each in sources}, key=len, reverse=True)
+    folders = _list_folders(gone.values(), added)
     old, new = dict[str, Work](), dict[str, Work]()
     candidates: dict[str, list[tuple[tuple[str, bytes], ...]]] = {}  # the hidden values, by the visible ones
     for job, definition in definitions(added):

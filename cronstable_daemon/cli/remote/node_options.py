@@ -3,7 +3,7 @@
 import functools
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, Final, cast
@@ -59,16 +59,28 @@ def node_options[F: Callable[..., object]](command: F) -> F:
 
     @functools.wraps(command)
     def with_node(*args: Any, **options: Any) -> object:
-        named = {name: options.pop(name) for name in ("url", "socket", "config")}
-        node = select_node(**named, token_file=options.pop("token_file"))
-        with add_hints(node, _list_typed_jobs(click.get_current_context())):
+        named = {name: options.pop(name) for name in ("url", "socket", "config", "token_file")}
+        with open_node(**named) as node:
             return command(*args, node=node, **options)
 
-    wrapped: Any = with_node
+    return cast("F", optional_node_options(with_node))
+
+
+def optional_node_options[F: Callable[..., object]](command: F) -> F:
+    """Add the options that select a node to a command that may need none. It passes them to ``open_node``."""
     for option in reversed(_OPTIONS):
-        wrapped = option(wrapped)
-    decorated: F = wrapped
-    return decorated
+        command = option(command)
+    return command
+
+
+@contextmanager
+def open_node(
+    *, url: str | None, socket: str | None, config: str | None, token_file: str | None
+) -> Iterator[NodeClient]:
+    """Provide the client for these options, and add hints to its errors."""
+    node = select_node(url=url, socket=socket, config=config, token_file=token_file)
+    with add_hints(node, _list_typed_jobs(click.get_current_context())):
+        yield node
 
 
 def _list_typed_jobs(context: click.Context) -> list[str]:

@@ -1,17 +1,18 @@
 """The endpoints that return job definitions with their secrets masked."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import HostSnapshot, Job, NamedCalendar, define_calendars, definitions, seal, sealing_key
+from cronstable.api import HostSnapshot, Job, NamedCalendar, sealing_key
+from cronstable_daemon.builtin.web.documents.definitions import add_sections, describe_jobs
 from cronstable_daemon.builtin.web.documents.encoding import dumps_with
 from cronstable_daemon.builtin.web.server.context import ApiContext
 from cronstable_daemon.builtin.web.server.responses import respond_encoded
 from cronstable_daemon.builtin.web.server.routes import get
 from cronstable_daemon.builtin.web.settings import CONTROL
-from cronstable_daemon.http_api.jobs import DefinitionJson, DefinitionsJson
+from cronstable_daemon.http_api.jobs import DefinitionsJson
 
 RENDER_TIMEOUT: Final = 30.0
 """Seconds allowed for rendering, enough for 10,000 definitions on a busy machine."""
@@ -43,7 +44,7 @@ class DefinitionEndpoints:
         self,
         request: web.Request,
         snapshot: HostSnapshot,
-        jobs: Iterable[Job],
+        jobs: Collection[Job],
         calendars: Iterable[NamedCalendar],
         *,
         lane: str,
@@ -55,23 +56,8 @@ class DefinitionEndpoints:
         head = DefinitionsJson(node_name=snapshot.node_name, job_set_id=snapshot.job_set_id, nonce=nonce, jobs=[])
         if caller.jobs:
             head["limited_to"] = [*caller.jobs]
-        body = await self._context.host.threads.run(
-            lambda: _encode_definitions(head, jobs, calendars, key), timeout=RENDER_TIMEOUT, lane=lane
-        )
-        return respond_encoded(body)
 
+        def encode() -> bytes:
+            return dumps_with(add_sections(head, jobs, calendars), "jobs", describe_jobs(jobs, key))
 
-def _encode_definitions(
-    head: DefinitionsJson, jobs: Iterable[Job], calendars: Iterable[NamedCalendar], key: bytes | None
-) -> bytes:
-    if dates := define_calendars(calendars):
-        head = {**head, "calendars": dates}
-    return dumps_with(head, "jobs", _describe_jobs(jobs, key))
-
-
-def _describe_jobs(jobs: Iterable[Job], key: bytes | None) -> Iterator[DefinitionJson]:
-    for job, definition in definitions(jobs):
-        hidden = {
-            name: None if key is None else seal(key, job.name, name, value) for name, value in definition.hidden.items()
-        }
-        yield {"name": job.name, "source": job.source, "keys": {**definition.keys}, "hidden": hidden}
+        return respond_encoded(await self._context.host.threads.run(encode, timeout=RENDER_TIMEOUT, lane=lane))
