@@ -1,17 +1,20 @@
 """Lists the next occurrences of an expression or a job, for the command in ``remote/next_runs.py``."""
 
 import json
+import math
 import re
 from collections.abc import Callable
 from datetime import UTC, tzinfo
-from itertools import islice
+from itertools import islice, takewhile
 
 import click
 from msgspec import Struct
 from msgspec.structs import replace
 
+from cronstable.cron.clock_changes import LATEST
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError
+from cronstable.cron.lengths import parse_seconds
 from cronstable.cron.lint import get_zone_name
 from cronstable_daemon.cli.job_names import suggest_job
 from cronstable_daemon.cli.required_config import list_time_gaps, refuse_gaps, require_config
@@ -26,9 +29,9 @@ from cronstable_daemon.cli.schedule_tools import (
     localize_times,
     parse_argument,
     parse_start,
-    parse_zone,
     print_fires,
     read_clock,
+    read_iso,
     warn_of_unnamed_hash,
 )
 from cronstable_daemon.http_api.maintenance import find_postponement
@@ -43,11 +46,27 @@ class Preview(Struct, frozen=True):
 
 
 class OccurrenceQuery(Struct, frozen=True):
-    """A request for ``count`` occurrences. ``after`` defaults to now, and ``display_zone`` to the schedule's zone."""
+    """A request for at most ``count`` occurrences.
+
+    ``after`` defaults to now, and ``display_zone`` to the schedule's zone. ``until`` is a length or a time.
+    """
 
     count: int
     after: str | None
+    until: str | None
     display_zone: tzinfo | None
+
+    def find_period(self, now: float, zone: tzinfo | None) -> tuple[int, int | None]:
+        """Return the Unix time after which the period begins, and its last one. A time as typed is in ``zone``."""
+        after = int(now) if self.after is None else parse_start(self.after, zone)
+        if self.until is None:
+            return after, None
+        if (moment := read_iso(self.until)) is not None:
+            return after, int(moment.replace(tzinfo=moment.tzinfo or zone).timestamp())
+        seconds = parse_seconds(self.until)
+        if seconds is None or not 0 < seconds < math.inf:
+            raise click.ClickException(f"--until: {self.until!r} is not a length or a time (hint: 1h)")
+        return after, min(after + int(seconds), LATEST)
 
 
 type JobLookup = Callable[[str, OccurrenceQuery, str], Preview]
@@ -55,21 +74,11 @@ type JobLookup = Callable[[str, OccurrenceQuery, str], Preview]
 
 
 def show_next(
-    context: click.Context,
-    what: tuple[str, ...],
-    look_up: JobLookup | None,
-    *,
-    count: int,
-    start: str | None,
-    zone: str | None,
-    as_json: bool,
+    context: click.Context, what: tuple[str, ...], look_up: JobLookup | None, query: OccurrenceQuery, *, as_json: bool
 ) -> None:
     """Print the occurrences of the schedule ``what``, or else of the job that ``look_up`` finds by that name."""
     check_quoting(what, "next")
     text = " ".join(what)
-    if start is not None:
-        parse_start(start, UTC)  # Report a wrong time before a node is asked.
-    query = OccurrenceQuery(count, start, None if zone is None else parse_zone(zone))
     try:
         schedule = parse_argument(text, "", query.display_zone or UTC)
     except ScheduleError as error:
@@ -80,6 +89,8 @@ def show_next(
     else:
         warn_of_unnamed_hash(schedule, "")
         preview = _preview_schedule(context, schedule, f"{schedule.text}: {describe(schedule)}", query)
+    if query.until is not None and len(preview.fires) == query.count:
+        click.echo(f"note: the list stops at {query.count}, and the period may have more; -n lists more", err=True)
     if as_json:
         click.echo(json.dumps([format_rfc3339(fire.t) for fire in preview.fires]))
         return
@@ -88,10 +99,9 @@ def show_next(
 
 
 def _preview_schedule(context: click.Context, schedule: Schedule, title: str, query: OccurrenceQuery) -> Preview:
-    after = int(read_clock(context)) if query.after is None else parse_start(query.after, schedule.zone)
-    fires = localize_times(
-        schedule, query.display_zone or schedule.zone, islice(iterate_times(schedule, after), query.count)
-    )
+    after, until = query.find_period(read_clock(context), schedule.zone)
+    times = takewhile(lambda at: until is None or at <= until, iterate_times(schedule, after))
+    fires = localize_times(schedule, query.display_zone or schedule.zone, islice(times, query.count))
     return Preview(f"{title} ({get_zone_name(schedule)})", fires, schedule.resolved)
 
 

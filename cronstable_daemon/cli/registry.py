@@ -49,7 +49,7 @@ COMMANDS: Final = {
     "logs": Subcommand(Task.SEE, "show the output of a job's run, live with -f", "remote.logs:logs_command"),
     "why": Subcommand(Task.SEE, "ask a running node why a job ran, or did not", "remote.why:why_command"),
     "list": Subcommand(Task.SEE, "list the jobs of a running node", "remote.list_status:list_command"),
-    "next": Subcommand(Task.SEE, "list the next times an expression or a job is due", "remote.next_runs:next_command"),
+    "next": Subcommand(Task.SEE, "list when the jobs or an expression are due next", "remote.next_runs:next_command"),
     "actions": Subcommand(Task.SEE, "list who has done what, when and why", "remote.history.actions:actions_command"),
     "run": Subcommand(Task.WORK, "start a job now, or run a past occurrence again", "remote.run:run_command"),
     "rerun": Subcommand(

@@ -4,7 +4,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from cronstable_daemon.http_api.common import FindingJson, Time, one_of
+from cronstable_daemon.http_api.common import FindingJson, Time, ZonedJson, one_of
 from cronstable_daemon.http_api.maintenance import PostponedJson
 from cronstable_daemon.http_api.runs import DecisionJson
 from cronstable_daemon.http_api.strangers import Public
@@ -82,6 +82,24 @@ class DueJobJson(TypedDict):
 class StartsJson(TypedDict):
     total: Public[int]
     jobs: Public[list[DueJobJson]]
+
+
+class ComingStartJson(TypedDict):
+    """A time at which a job is due. It waits for its `parents`, and is skipped if it has `paused_until`."""
+
+    job: Public[str]
+    at: Public[Time]
+    paused_until: NotRequired[Public[Time]]
+    postponed: NotRequired[PostponedJson]
+    parents: NotRequired[Public[list[str]]]
+    onNodes: NotRequired[Public[list[str]]]
+
+
+class ComingStartsJson(_From, ZonedJson):
+    """`timezone` is the zone that most of the jobs have."""
+
+    starts: Public[list[ComingStartJson]]
+    more: Public[Annotated[bool, Meta(description="True if the period has more than `count` starts.")]]
 
 
 class DuplicateGroupJson(TypedDict):

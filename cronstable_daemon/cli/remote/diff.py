@@ -582,7 +582,7 @@ def _describe_renames(successors: Successors) -> Iterator[str]:
         yield f"{old}: may count as renamed; that depends on hidden values"
     for old, possible in successors.possible.items():
         jobs, variables = (format_names(names, MAX_NAMES_SHOWN) for names in (possible.jobs, possible.variables))
-        yield f"{old} -> {jobs}: may be a rename, which keeps the history; to be sure, set {variables} as on the node"
+        yield f"{old} -> {jobs}: may be a rename, which keeps the history; that depends on the unset {variables}"
 
 
 def _format_value(value: Json) -> str:

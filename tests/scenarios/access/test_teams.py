@@ -196,3 +196,19 @@ async def test_a_run_stays_with_its_team_after_a_rename():
         stream = await site.ask(node, "web", "/jobs/web-new/logs", wait=1)
         assert "half done" in stream.text
         assert not stream.is_over
+
+
+@virtual
+async def test_the_coming_starts_are_those_of_the_tokens_jobs_and_show_a_pause():
+    jobs = job("billing-charge", "*/20 * * * *"), job("sitemap", "30 * * * *")
+    async with StoreSite(*jobs, tokens=TOKENS).running() as site:
+        node = await site.start()
+        await site.wait_until(10)
+        assert (await type_in(node, "pause billing-charge --until 2027-01-15T08:25Z")).code == 0
+        assert (await type_in(node, "next --until 45m")).text.splitlines()[1:] == [
+            "2027-01-15T08:20:00Z  billing-charge  skipped: paused until 2027-01-15 08:25 UTC",
+            "2027-01-15T08:30:00Z  sitemap",
+            "2027-01-15T08:40:00Z  billing-charge",
+        ]
+        answer = (await site.ask(node, "web", "/schedule/next?count=2")).json
+        assert [start["job"] for start in answer["starts"]] == ["sitemap", "sitemap"]

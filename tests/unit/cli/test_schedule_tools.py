@@ -229,3 +229,41 @@ def test_explain_and_next_say_what_a_child_waits_for(tmp_path):
     ]
     title = run(next_command, "b", "-c", str(path)).stdout.splitlines()[0]
     assert title.endswith("(UTC), then waits for a, then waits for room in the pool db (limit 2)")
+
+
+@pytest.mark.parametrize("until", ["1h", "2026-01-01T02:00", "2026-01-01T01:00Z"])
+def test_until_ends_the_times_of_an_expression(until: str) -> None:
+    result = run(next_command, "*/5 * * * *", "--tz", "Europe/Berlin", "--until", until, "--json")
+    assert (len(times := json.loads(result.stdout)), times[-1]) == (12, "2026-01-01T01:00:00Z")
+
+
+@pytest.mark.parametrize("until", ["soon", "0s", "-1h", "inf"])
+def test_a_wrong_until_is_refused_before_a_node_is_asked(until: str) -> None:
+    assert "is not a length or a time" in run(next_command, "--until", until).stderr
+
+
+ALL_JOBS = """\
+defaults: {timezone: Europe/Berlin}
+calendars: {closed: {dates: [2026-01-01]}}
+maintenance: [{name: db, schedule: "50 1 * * *", for: 30m, jobs: [sync]}]
+jobs:
+  - {name: sync, command: x, schedule: "*/30 * * * *", environment: {DB: "${NOT_SET}"}}
+  - {name: export, command: x, schedule: "15 0 * * *", timezone: UTC}
+  - {name: upload, command: x, after: export}
+  - {name: holiday, command: x, schedule: "* * * * *", except: [closed]}
+  - {name: off, command: x, schedule: "* * * * *", enabled: false}
+  - {name: boot, command: x, schedule: "@reboot"}
+"""
+
+
+def test_next_without_a_job_lists_all_starts_of_the_files_in_order(tmp_path: Path) -> None:
+    (tmp_path / "c.yaml").write_text(ALL_JOBS)
+    assert run(next_command, "-c", str(tmp_path), "--until", "1h").output.splitlines() == [
+        "TIME                  JOB     NOTE",
+        "2026-01-01T00:15:00Z  export",
+        "2026-01-01T00:15:00Z  upload  after export",
+        "2026-01-01T00:30:00Z  sync",
+        "2026-01-01T01:00:00Z  sync    waits for the maintenance window db, until 2026-01-01 01:20 UTC",
+    ]
+    later = json.loads(run(next_command, "-c", str(tmp_path), "--from", "2026-01-01T23:59", "-n", "1", "--json").stdout)
+    assert (later["starts"], later["more"]) == ([{"job": "holiday", "at": "2026-01-01T23:00:00+00:00"}], True)

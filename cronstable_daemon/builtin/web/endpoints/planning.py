@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from cronstable.api import Job, Schedule, ScheduleError, parse_schedule_text
 from cronstable_daemon.builtin.web.documents import ical, planning
+from cronstable_daemon.builtin.web.documents.coming_starts import Timetable
 from cronstable_daemon.builtin.web.documents.jobs import describe_job_schedule
 from cronstable_daemon.builtin.web.documents.maintenance import mark_postponed
 from cronstable_daemon.builtin.web.documents.runs import describe_decision
@@ -17,6 +18,7 @@ from cronstable_daemon.builtin.web.server.context import ApiContext, fail_unknow
 from cronstable_daemon.builtin.web.server.responses import fail, fail_time, parse_number, parse_time
 from cronstable_daemon.builtin.web.server.routes import CALENDAR, Query, allow_numbers, allow_text, get
 from cronstable_daemon.http_api.schedules import (
+    ComingStartsJson,
     DuplicatesJson,
     PressureJson,
     PreviewJson,
@@ -54,6 +56,11 @@ _STARTS = (
     Query("from", "A time with an offset (default: now)", {"type": "string"}),
     Query("until", "The end, which is not included (default: a minute later)", {"type": "string"}),
     Query("limit", "Maximum number of jobs (default: 100)", allow_numbers(1, _MAX_STARTS)),
+)
+_NEXT = (
+    Query("after", "List starts after this time, given with an offset (default: now)", {"type": "string"}),
+    Query("until", "The last time to list (default: no end)", {"type": "string"}),
+    replace(_COUNT, schema=allow_numbers(1, _MAX_STARTS)),
 )
 _WHY = (replace(_JOB, required=True), Query("at", "A time with an offset", {"type": "string"}, required=True))
 _ICS = (
@@ -104,6 +111,15 @@ class ScheduleEndpoints:
         if end < start:
             fail(400, "until must not be before from")
         return await self._context.respond_from_thread(lambda: planning.list_starts(jobs, start, end, limit))
+
+    @get("/schedule/next", "List the coming starts of all jobs, in order", ComingStartsJson, 400, query=_NEXT)
+    async def _get_next(self, request: web.Request) -> web.Response:
+        snapshot = self._context.host.snapshot()
+        after = _require_time(request, "after", int(self._context.wall))
+        until = parse_time(request, "until")
+        count = parse_number(request, "count", 1, _MAX_STARTS) or 10
+        timetable = Timetable(snapshot.jobs, snapshot.scopes, dict(snapshot.paused))
+        return await self._context.respond_from_thread(lambda: timetable.list_starts(after, until, count))
 
     @get("/schedule/duplicates", "List enabled jobs that run the same command", DuplicatesJson)
     async def _get_duplicates(self, request: web.Request) -> web.Response:

@@ -17,7 +17,7 @@ STATE_PATHS: Final = frozenset(
         *("/jobs", "/events", "/calendar.ics", "/summary", "/runs", "/audit", "/audit/to-repair", "/state"),
         *("/drain/status", "/cluster", "/members", "/fleet", "/handover", "/leadership"),
         *(f"/jobs/{{name}}{end}" for end in ("", "/runs", "/decisions", "/resources", "/trends", "/calendar.ics")),
-        *(f"/schedule/{end}" for end in ("preview", "pressure", "starts", "suggest", "why")),
+        *(f"/schedule/{end}" for end in ("preview", "next", "pressure", "starts", "suggest", "why")),
     }
 )
 """Paths that show the state. A caller without ``view`` gets only the marked fields of their JSON."""
@@ -33,7 +33,7 @@ ALL_JOBS_NEEDED: Final = frozenset(
 FOR_USERS: Final = frozenset(
     {
         *("/whoami", "/summary", "/cluster", "/jobs", "/runs", "/audit", "/audit/to-repair", "/audit/repair-plan"),
-        *("/schedule/preview", "/schedule/why", "/pause", "/resume", "/rerun", "/rerun/step"),
+        *("/schedule/preview", "/schedule/next", "/schedule/why", "/pause", "/resume", "/rerun", "/rerun/step"),
         *(f"/jobs/{{name}}{end}" for end in ("", "/runs", "/decisions", "/logs", "/logs/page", "/logs/search")),
         *(f"/jobs/{{name}}/{end}" for end in ("logs/text", "output", "start", "cancel", "rerun", "pause", "resume")),
     }

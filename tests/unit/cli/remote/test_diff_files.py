@@ -26,8 +26,11 @@ def compare_folders(tmp_path, monkeypatch):
             (tmp_path / folder).mkdir(exist_ok=True)
             document = content if "jobs" in content else {"jobs": [JOB | content]}
             (tmp_path / folder / "c.yaml").write_text(yaml.safe_dump(both | document, sort_keys=False))
-        result = CliRunner().invoke(diff.diff_command, ["old", "new", *options], obj=VirtualClock(NOON))
-        return result.exit_code, result.output
+        arguments, clock = ["old", "new", *options], VirtualClock(wall=NOON)
+        result = CliRunner().invoke(diff.diff_command, arguments, obj=clock, standalone_mode=False)
+        if result.exception is not None:
+            return result.exception.exit_code, result.exception.message
+        return result.return_value, result.output
 
     return compare_folders
 
@@ -52,7 +55,7 @@ def test_two_copies_do_not_differ_without_their_secrets(compare_folders):
         ({"environment": {"A": "${NO}"}}, {"environment": {"A": "${NOR}"}}, 3, "environment: a hidden value changes"),
         ({"environment": {"A": "x"}}, {"environment": [{"key": "A", "value": "x"}]}, 0, "no job would change"),
         ({"killTimeout": 7}, {"killTimeout": "${NO}"}, 0, "not compared: hidden values of 1 job under killTimeout"),
-        ({}, {"schedule": "0 15 * * *"}, 3, "deploy now and skip the second run: cronstable pause a --until"),
+        ({}, {"schedule": "0 15 * * *"}, 3, "a: if deployed now, it runs a second time on 2027-01-15;"),
         ({"user": "${NO}"}, {"name": "b", "user": "${NO}"}, 3, "> a -> b: counts as a rename, so"),
         ({"user": "root"}, {"name": "b", "user": "${NO}"}, 3, "> a -> b: may be a rename"),
         ({"user": "${NO}"}, {"name": "b", "user": "root"}, 3, "> a -> b: may be a rename"),
@@ -111,7 +114,7 @@ def test_two_configurations_take_no_node(compare_folders, more):
 @pytest.mark.parametrize("is_inherited", [False, True])
 def test_a_rename_that_needs_the_nodes_variable_may_be_one(tmp_path, keys, edit, is_possible, is_inherited):
     def read(job, environ):
-        defaults = {key: job.pop(key) for key in keys.keys() - {"command", "http"}} if is_inherited else {}
+        defaults = {key: job.pop(key) for key in keys.keys() - {"command", "http", "params"}} if is_inherited else {}
         job = {key: value for key, value in job.items() if value is not None}
         (tmp_path / "c.yaml").write_text(yaml.safe_dump({"sharedDefaults": defaults, "jobs": [job]}))
         return load(str(tmp_path), plugins=get_plugins(), environ=environ, hostname="n", now=0, offline=True).config
