@@ -23,7 +23,14 @@ from cronstable_daemon.engine.reporting.rules.outages import CHECK_INTERVAL, Out
 from cronstable_daemon.engine.state.client import StateClient, Stored, Unavailable
 from cronstable_daemon.features.cluster_view.rules.node_status import Silences
 from cronstable_daemon.features.cluster_view.statuses.status_exchange import StatusExchange
-from cronstable_daemon.features.monitors.rules.silences import Announced, SilenceChange, add_reported, find_change
+from cronstable_daemon.features.monitors.rules.silences import (
+    Announced,
+    SilenceChange,
+    add_reported,
+    excuse_replaced,
+    find_change,
+    note_count,
+)
 from cronstable_daemon.model.decoding import decode_as
 
 DOCUMENT: Final = "silent-nodes"
@@ -74,6 +81,7 @@ class SilentNodes:
 
     def load(self) -> None:
         """Begin to check, if the new configuration asks for these events."""
+        self._settled = None  # A new window needs the count of the nodes.
         self._config_loaded.set()
 
     async def run(self) -> None:
@@ -171,7 +179,7 @@ class SilentNodes:
     ) -> bool:
         """Send what has changed, if that is this node's task. Return False to be called again."""
         if self._state.shared:
-            change = await self._store_change(silent, back)
+            change = await self._store_change(members, silent, back)
         else:
             change = self._share_change(find_change(self._announced, silent, back), up)
         if change is None:
@@ -200,7 +208,9 @@ class SilentNodes:
         # The sender publishes no silences, as when its files ask for no such messages. A wait might never end.
         return SilenceChange(gone=[], returned=[], after=change.after)
 
-    async def _store_change(self, silent: Collection[str], back: Collection[str]) -> SilenceChange | None:
+    async def _store_change(
+        self, members: Mapping[str, Member], silent: Collection[str], back: Collection[str]
+    ) -> SilenceChange | None:
         """Update the shared record. Return None if the store did not answer, or if another node was faster."""
         found = await self._state.get(DOCUMENT)
         if isinstance(found, Unavailable):
@@ -208,6 +218,8 @@ class SilentNodes:
         version = found.version if isinstance(found, Stored) else None
         before = (decode_as(Announced, found.data) if isinstance(found, Stored) else None) or Announced()
         change = find_change(before, silent, back)
+        if (windows := self._loaded.config.site_windows) and not self._mutes.covers_nodes:
+            change = note_count(excuse_replaced(change, members, windows.muting), members)
         if change.after == before or not self._state.shared:
             return change
         written = await self._state.put(DOCUMENT, to_builtins(change.after), version)
