@@ -24,7 +24,7 @@ services:
     deploy: {replicas: 3}
     restart: unless-stopped
     environment:
-      DATABASE_URL: postgresql://shop:example@db/shop
+      DATABASE_URL: postgresql://shop:example@db/shop?sslmode=prefer
       BILLING: ${BILLING:-true}
       STATE_DIRECTORY: /var/lib/cronstable
       CRONSTABLE_SHUTDOWN_GRACE: 3500

@@ -3,13 +3,13 @@ ARG MICROMAMBA_IMAGE=mambaorg/micromamba:2
 
 FROM ${MICROMAMBA_IMAGE} AS build
 USER root
+WORKDIR /usr/src/cronstable
+COPY packaging/portable/install-python ./
+RUN bash install-python
 # Folders of plugins/ without "cronstable-", such as "etcd notify-webhook". "all" takes every one, "" none.
 ARG PLUGINS=all
 # Extras of the host, such as "sentry,otel".
 ARG EXTRAS=
-WORKDIR /usr/src/cronstable
-COPY packaging/portable/install-python ./
-RUN bash install-python
 COPY pyproject.toml README.md packaging/list-packages packaging/portable/install-daemon ./
 COPY cronstable cronstable
 COPY cronstable_daemon cronstable_daemon

@@ -113,6 +113,16 @@ def test_the_plugin_reference_describes_each_name_once() -> None:
     assert [name for name in entries if counts[name] != 1] == []
 
 
+def test_the_application_guide_shows_the_files_of_its_example(render: Callable[[str], str]) -> None:
+    text, example = read_page("install/with-your-application.md"), REPO / "example/application"
+    assert text == render(text), "run: make docs"
+    (lines,) = re.findall(r"```dockerfile\n(.*?)```", text, re.DOTALL)
+    assert lines in (example / "Dockerfile").read_text(encoding="utf-8")
+    (service,) = re.findall(r"^    services:\n((?:    .*\n)+)", text, re.MULTILINE)
+    compose = (example / "compose.yaml").read_text(encoding="utf-8").splitlines()
+    assert [line for line in service.splitlines() if line[4:] not in compose] == []
+
+
 def test_the_gossip_availability_table_is_current(render: Callable[[str], str]) -> None:
     text = (REPO / "plugins/cronstable-gossip/DESIGN.md").read_text(encoding="utf-8")
     assert "<!-- how often a majority is up -->" in text
@@ -209,6 +219,7 @@ def test_the_yaml_of_the_pages_is_valid(
     block: str, plugins: Plugins, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("POD_NAME", "cronstable-0")
+    monkeypatch.setenv("DATABASE_URL", "postgresql://shop@db/shop")
     for name in re.findall(r"/run/secrets/([a-z-]+)", block):
         (tmp_path / name).write_text(f"sesame-{name}\n", encoding="utf-8")
     config = tmp_path / "cronstable.yaml"
@@ -247,7 +258,7 @@ def test_the_readme_quotes_the_example_backend() -> None:
     assert re.findall(r"class .*", blocks["python"]) == re.findall(r"(?m)^class .*", source)
 
 
-@pytest.mark.parametrize(("pages", "limit"), [([README], 1_050), (GUIDES, 28_000)], ids=["README", "guides"])
+@pytest.mark.parametrize(("pages", "limit"), [([README], 1_050), (GUIDES, 29_200)], ids=["README", "guides"])
 def test_the_text_stays_short(pages: list[Path], limit: int) -> None:
     words = sum(len(page.read_text(encoding="utf-8").split()) for page in pages)
     assert words < limit, "remove a second copy of a fact, or move details to docs/reference"

@@ -19,6 +19,8 @@ from tests.packaging.pages import REPO, Shell, read_blocks
 STAND_INS = os.environ.get("CRONSTABLE_STAND_INS")
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(not STAND_INS, reason="it builds images: make test-image")]
 ENGINES = runpy.run_path(str(REPO / "plugins/cronstable-docker/tests/engines.py"))
+APPLICATION = "example/application"
+APPLICATION_GUIDE = "docs/install/with-your-application.md"
 PATH = "ENV PATH=/usr/local/bin:/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # Like the real image, this stores the password only at its first start.
 POSTGRES = """#!/bin/sh -e
@@ -36,6 +38,14 @@ IMAGES = {
         COPY apt /srv/apt
         RUN echo 'deb [trusted=yes] file:/srv/apt ./' >/etc/apt/sources.list
         ENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels""",
+    "mambaorg/micromamba:2": """FROM python:3.15-slim
+        COPY conda /conda
+        RUN ln -s /conda/micromamba /usr/local/bin/ \\
+         && echo 'mirrored_channels: {conda-forge: ["file:///conda/conda-forge"]}' >/root/.mambarc
+        USER nobody""",
+    "python:3.11-slim": f"""FROM older\n{PATH}
+        COPY older-wheels /wheels
+        ENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels PIP_BREAK_SYSTEM_PACKAGES=1""",
     "quay.io/coreos/etcd:v3.5.21": f"FROM servers\n{PATH}",
     "postgres:17": f"""FROM servers\n{PATH}
         COPY postgres /start
@@ -50,6 +60,19 @@ IMAGES = {
     "restic/restic:0.18.0": """FROM python:3.15-slim
         ENTRYPOINT ["sh", "-c", "echo $0 of $(ls $1)"]""",
 }
+# It has no Python, shell, CAs or time zones. Its variables name modules and libraries that would break the daemon.
+BARE_IMAGE = """FROM python:3.11-slim AS parts
+RUN mkdir -p /bare/foreign && cd /bare/foreign \\
+ && for name in click.py sitecustomize.py libssl.so.3 libcrypto.so.3 libz.so.1; do echo 'exit(9)' >$name; done \\
+ && cp -L --parents /usr/bin/env /lib*/ld-* /lib/*/lib[cm].so.6 /lib/*/libdl.so.* /lib/*/libpthread.so.* \\
+      /lib/*/libresolv.so.* /lib/*/librt.so.* /lib/*/libutil.so.* /bare
+FROM scratch
+COPY --from=parts /bare /
+COPY --from=cronstable-portable /opt/cronstable /opt/cronstable
+COPY jobs.yaml /etc/cronstable.d/
+ENV PATH=/usr/bin PYTHONHOME=/foreign PYTHONPATH=/foreign LD_LIBRARY_PATH=/foreign SSL_CERT_FILE=/foreign/ca.pem
+CMD ["/opt/cronstable/bin/cronstable", "-c", "/etc/cronstable.d"]
+"""
 
 
 def list_requirements():
@@ -60,19 +83,24 @@ def list_requirements():
     return sorted({line for lines in lists for line in lines if not line.startswith("cronstable")})
 
 
+def download_wheels(folder, python, requirements):
+    download = [sys.executable, "-m", "pip", "download", "--quiet", f"--python-version={python}", "--only-binary=:all:"]
+    subprocess.run([*download, "--dest", Path(STAND_INS, folder), *requirements], check=True)
+
+
 @pytest.fixture(scope="module")
 def docker():
-    wheels = Path(STAND_INS, "wheels")
-    download = [sys.executable, "-m", "pip", "download", "--quiet", "--python-version=3.15", "--only-binary=:all:"]
-    subprocess.run([*download, "--dest", wheels, *list_requirements()], check=True)
+    download_wheels("wheels", "3.15", list_requirements())
+    # pip reads the markers of psycopg for its own Python, and would leave out typing-extensions.
+    download_wheels("older-wheels", "3.11", ["-r", REPO / APPLICATION / "requirements.txt", "typing-extensions"])
     with ENGINES["run_engine"]("Docker") as docker:
         docker.require_compose()
         context = docker.folder / "context"
-        shutil.copytree(wheels, context / "wheels")
-        shutil.copytree(Path(STAND_INS, "apt"), context / "apt")
+        for name in ("wheels", "older-wheels", "apt", "conda"):
+            shutil.copytree(Path(STAND_INS, name), context / name)
         (context / "postgres").write_text(POSTGRES)
         with open_shell(docker, context) as shell:
-            shell.run(*(f"docker import {STAND_INS}/{name}.tar {name}" for name in ("python", "servers")))
+            shell.run(*(f"docker import {STAND_INS}/{name}.tar {name}" for name in ("python", "servers", "older")))
             for name, steps in IMAGES.items():
                 (context / "Dockerfile").write_text(steps)
                 shell.run(f"docker build -t {name} .")
@@ -176,3 +204,52 @@ def test_the_gossip_examples_replace_certificates_that_expire(shell):
     shell.run(f"{compose} run --rm certs")
     assert shell.run(digest) == before
     shell.run(f"{compose} down --volumes")
+
+
+def test_the_guide_takes_an_application_on_an_older_python_to_three_replicas(docker, shell, tmp_path):
+    guide, readme = read_blocks(APPLICATION_GUIDE), read_blocks(f"{APPLICATION}/README.md")
+    cronstable = "docker compose exec jobs cronstable"
+    shell.run(*readme["Run it"], *guide["Start three replicas"])
+    assert '[[1,"acme","billed"]]' in shell.run(*readme["Try it"])
+    assert "3 of 3 nodes up" in shell.run(f"{cronstable} status")
+    # The job has logged this to stderr.
+    assert "on Python 3.11." in shell.run(f"{cronstable} logs ship")
+    shell.run(f"{cronstable} run prune --wait")
+    assert shell.run("curl -fs http://127.0.0.1:8000/orders") == "[]\n"
+
+    shell.run("git init -qb main && git add . && git -c user.name=a -c user.email=a@example.com commit -qm Begin")
+    shell.run("echo initech >> customers.txt", *guide["One job for each customer"])
+    assert re.findall(r"^[-+~>] \S+", shell.run(*guide["Check each change in CI"]), re.M) == ["+ invoice-initech"]
+
+    shell.run(f"{cronstable} pause prune --for 1h")
+    before = set(docker.list_containers())
+    shell.run(*guide["A rolling update"])
+    after = set(docker.list_containers())
+    assert len(before - after) == len(after - before) == 3
+    assert "1 paused" in shell.run(f"{cronstable} status || true")
+    shell.run(f"{cronstable} run invoice-initech --wait")
+
+    (tmp_path / APPLICATION / "cronstable.d/typo.yaml").write_text("jobs: [{name: a, command: a, schedule: never}]")
+    assert "the release has failed" in shell.run("docker build -t shop .", *guide["A rolling update"])
+    assert set(docker.list_containers()) == after
+
+    # No command has started `ship` on the new replicas, so this run is a scheduled one.
+    shell.run("until docker compose logs jobs | grep 'job ship: success'; do sleep 1; done")
+
+
+def test_the_portable_folder_needs_only_glibc_and_leaves_the_jobs_environment_alone(docker, shell, tmp_path):
+    job = {"name": "plain", "command": ["env"], "schedule": "0 6 * * *", "timezone": "Asia/Kathmandu"}
+    config = {"jobs": [job], "web": {"listen": ["http://127.0.0.1:8080"]}}
+    (tmp_path / "bare").mkdir()
+    (tmp_path / "bare/jobs.yaml").write_text(json.dumps(config))
+    (tmp_path / "bare/Dockerfile").write_text(BARE_IMAGE)
+    shell.run(*read_blocks(APPLICATION_GUIDE)["Add cronstable to the image"], "docker build -t bare bare")
+    shell.run("docker run -d --name bare --network none --read-only --user 1234 bare")
+    cronstable = "docker exec bare /opt/cronstable/bin/cronstable"
+    shell.run(f"{cronstable} health --wait 60")
+    assert all(plugin["ok"] for plugin in json.loads(shell.run(f"{cronstable} plugins --json")))
+    assert json.loads(shell.run(f"{cronstable} next plain -n 1 --json"))[0].endswith("T00:15:00Z")
+
+    shell.run(f"{cronstable} run plain --wait")
+    seen = re.findall(r"(?!CRONSTABLE_)\b[A-Z_]+=.*", shell.run(f"{cronstable} logs plain"))
+    assert sorted(seen) == sorted(shell.run("docker exec bare env").splitlines())

@@ -3,3 +3,4 @@ jobs:
     command: flask ship
     schedule: "* * * * *"
     executionTimeout: 10m
+    environment: {PGAPPNAME: ship}
