@@ -23,7 +23,7 @@ def write_jobs(schedule='"0 8 * * *"', defaults=""):
     [
         ('"0 8 * * *"', "Europe/Berlin"),
         ('"0 8 * * *"', ":Europe/London"),
-        ('"* * * * mon"', "Europe/Berlin"),
+        ('"*/1 * * * mon"', "Europe/Berlin"),
         ('"0 * * * *"', "Asia/Kolkata"),
         ("{every: 1d}", "Europe/Berlin"),
         ('["@reboot", "@daily"]', "Europe/Berlin"),

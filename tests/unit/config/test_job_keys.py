@@ -24,6 +24,7 @@ REPORT = {"report": {"shell": {"command": "true"}}}
 OTHER_VALUES = {
     "name": "b",
     "except": ["closed"],
+    "onlyOn": ["closed"],
     "env_file": "a.env",
     "user": os.getuid(),
     "group": os.getgid(),
