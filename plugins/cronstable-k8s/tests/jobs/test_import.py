@@ -175,7 +175,7 @@ def test_retries_and_deadlines_apply_in_one_place(convert, given, retries, timeo
 @pytest.mark.parametrize(
     ("given", "expected"),
     [
-        ("? 3 ? * 1-5", "* 3 * * 1-5"),
+        ("? 3-4 ? * 1-5", "* 3-4 * * 1-5"),
         ("0 0 */2 * 1", "0 0 1-31/2 * 1"),
         ("0 0 5,* * 1/2", "0 0 * * 1-6/2"),
         ("CRON_TZ=Asia/Tokyo 0 1 * * *", "0 1 * * *"),
