@@ -1,4 +1,4 @@
-"""The dashboard with intervals, manual jobs and calendars."""
+"""The dashboard with intervals, manual jobs, calendars and maintenance windows."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -19,9 +19,22 @@ def planned(daemons, tmp_path_factory):
         {"name": "done", "schedule": {"at": "2020-01-01T00:00:00Z"}},
         {"name": "sync", "schedule": ["@reboot", {"every": "90m"}]},
     )
-    node = daemons(*jobs, name="planned", calendars={"<b>freeze": {"ical": str(file)}})
+    began = f"{datetime.now(UTC) - timedelta(minutes=1):%FT%TZ}"
+    window = {"name": "database", "schedule": {"at": began}, "for": "2h", "jobs": ["held"]}
+    held = {"name": "held", "schedule": "0 * * * *"}
+    sections = {"calendars": {"<b>freeze": {"ical": str(file)}}, "state": {"path": str(file.parent / "state")}}
+    node = daemons(*jobs, held, name="planned", maintenance=[window], **sections)
     node.wait_until_ready()
     return node
+
+
+def test_a_maintenance_window_shows_in_the_banner_the_row_and_the_schedule(planned, open_page):
+    page = open_page(planned.url)
+    expect(page.locator(".banner")).to_contain_text(["The maintenance window database pauses 1 job until"])
+    expect(page.locator('[role=row][data-job="held"]')).to_contain_text("maintenance until")
+    page.goto(f"{planned.url}#/jobs/job/held/schedule")
+    expect(page.locator("#drawer .pause").first).to_contain_text("Maintenance window database until")
+    expect(page.locator("#panel tbody tr").first).to_contain_text("database waits until")
 
 
 def test_each_form_shows_its_next_run_and_calendar_entries_stay_text(planned, open_page):

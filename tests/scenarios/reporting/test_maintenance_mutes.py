@@ -153,6 +153,24 @@ async def test_a_window_that_only_mutes_tells_exactly_what_still_fails(setup):
         assert list_news(site, UNMUTED) == [("broken", "failing"), ("hooked", "onFailure")]
 
 
+@pytest.mark.release
+@pytest.mark.parametrize(("returns", "news"), [(True, []), (False, [("pinned", "failing")])])
+@virtual
+async def test_the_job_of_a_stopped_node_is_missed_only_if_that_node_stays_away(returns, news, unmuted):
+    pinned = job("pinned", 120, onNodes=["c"], clusterPolicy="EveryNode", **ALERT)
+    async with make_site(Guide, pinned, maintenance=window()) as site:
+        site.failing.clear()
+        site.lasts = 600  # No success ends a false alert in time.
+        *_, last = await site.start_all()
+        await site.wait_until(START + 10)
+        last.kill()
+        await site.wait_until(END - 20)
+        if returns:
+            await site.restart(last)
+        await site.wait_until(unmuted + 70)
+        assert (list_news(site), len(site.starts)) == (news, returns)
+
+
 @virtual
 async def test_removing_a_window_ends_its_mute_at_once():
     async with make_site(OneMachine, job("x", 70), maintenance=window(pause=False)) as site:

@@ -2,9 +2,11 @@
 
 import math
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from itertools import pairwise
 
 from cronstable.cron.expression import Schedule
+from cronstable.cron.lengths import DAY
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import IN_CRON, Reason
@@ -36,17 +38,26 @@ def add_windows(
     pauses: Sequence[PauseInterval], windows: WindowSet, since: float, until: float
 ) -> Sequence[PauseInterval]:
     """Return the pauses and the maintenance windows between two times. Those that overlap are joined."""
-    spans = windows.list_spans(since, until) if windows else ()
-    if not spans:
+    if not windows:
         return pauses
-    both = [*pauses, *(PauseInterval(each.start, each.end) for each in spans)]
+    of_days = _list_windows(windows, int(since // DAY), int(until // DAY))
+    spans = [each for each in of_days if since < each.until and each.since < until]
+    if not (spans and pauses):
+        return spans or pauses
     joined: list[PauseInterval] = []
-    for each in sorted(both, key=lambda each: each.since):
+    for each in sorted([*pauses, *spans], key=lambda each: each.since):
         if joined and each.since <= joined[-1].until:
             joined[-1] = PauseInterval(joined[-1].since, max(joined[-1].until, each.until))
         else:
             joined.append(each)
     return joined
+
+
+@lru_cache(maxsize=1024)
+def _list_windows(windows: WindowSet, first_day: int, last_day: int) -> tuple[PauseInterval, ...]:
+    """Return the spans of whole days. Many jobs ask for the same ones each minute, and the search is slow."""
+    spans = windows.list_spans(first_day * DAY, (last_day + 1) * DAY)
+    return tuple(PauseInterval(each.start, each.end) for each in spans)
 
 
 def count_paused(pauses: Iterable[PauseInterval], since: float, until: float) -> Seconds:
