@@ -2,14 +2,14 @@
 
 import marshal
 import os
-import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import BinaryIO, Final
+from typing import Final
 
 from cronstable.process.exec_paths import ExecPaths
 from cronstable.process.os_text import from_os_text, to_os_text
 from cronstable.process.user import ProcessUser
+from cronstable.system.unnamed_file import open_unnamed_file
 
 HELPER: Final = "the helper that starts the command"
 _MAX_NOTE_BYTES: Final = 4096
@@ -29,7 +29,7 @@ class PlanFile:
             "groups": [] if user is None else list(user.groups),
         }
         self._cwd = cwd
-        with _open_anonymous_file() as file:
+        with open_unnamed_file() as file:
             self._size = file.write(marshal.dumps(plan))
             file.flush()
             self.fd = os.dup(file.fileno())
@@ -48,10 +48,3 @@ class PlanFile:
 
     def close(self) -> None:
         os.close(self.fd)
-
-
-def _open_anonymous_file() -> BinaryIO:
-    """Prefer memory, because the temporary folder may be read-only or on a share."""
-    with suppress(AttributeError, OSError):
-        return os.fdopen(os.memfd_create("plan"), "wb")
-    return tempfile.TemporaryFile()

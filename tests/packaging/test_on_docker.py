@@ -244,7 +244,8 @@ def test_the_portable_folder_needs_only_glibc_and_leaves_the_jobs_environment_al
     (tmp_path / "bare/jobs.yaml").write_text(json.dumps(config))
     (tmp_path / "bare/Dockerfile").write_text(BARE_IMAGE)
     shell.run(*read_blocks(APPLICATION_GUIDE)["Add cronstable to the image"], "docker build -t bare bare")
-    shell.run("docker run -d --name bare --network none --read-only --user 1234 bare")
+    start = "docker run -d --name bare --network none --read-only"
+    shell.run(f"{start} --user 1234 bare")
     cronstable = "docker exec bare /opt/cronstable/bin/cronstable"
     shell.run(f"{cronstable} health --wait 60")
     assert all(plugin["ok"] for plugin in json.loads(shell.run(f"{cronstable} plugins --json")))
@@ -253,3 +254,8 @@ def test_the_portable_folder_needs_only_glibc_and_leaves_the_jobs_environment_al
     shell.run(f"{cronstable} run plain --wait")
     seen = re.findall(r"(?!CRONSTABLE_)\b[A-Z_]+=.*", shell.run(f"{cronstable} logs plain"))
     assert sorted(seen) == sorted(shell.run("docker exec bare env").splitlines())
+
+    # Without setpriv, a helper on the daemon's interpreter changes the user.
+    (tmp_path / "bare/jobs.yaml").write_text(json.dumps(config | {"defaults": {"user": 1234, "group": 1234}}))
+    shell.run("docker rm -f bare", "docker build -t bare bare", f"{start} bare")
+    shell.run(f"{cronstable} health --wait 60", f"{cronstable} run plain --wait")

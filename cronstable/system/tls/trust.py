@@ -6,7 +6,6 @@ OpenSSL's own rule differs: there, ``SSL_CERT_FILE`` replaces the system's file,
 import os
 import re
 import ssl
-import tempfile
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
@@ -15,6 +14,8 @@ from ssl import create_default_context
 from typing import Any, Final
 
 lazy import certifi
+
+from cronstable.system.unnamed_file import open_unnamed_file
 
 UNKNOWN_ISSUER: Final = frozenset({2, 18, 19, 20, 21})
 """OpenSSL's codes for a certificate that leads to no trusted CA."""
@@ -158,15 +159,10 @@ def _check_file(file: Path, version: int) -> None:
 @cache
 def _write_unnamed_file(content: bytes) -> str:
     """Return the path of a file that lasts as long as this process. It is in memory, as the disk may be read-only."""
-    if hasattr(os, "memfd_create"):
-        descriptor = os.memfd_create("cas")
-    else:  # A Python that was built against an old C library lacks it.
-        descriptor, name = tempfile.mkstemp()
-        os.unlink(name)
-    with open(descriptor, "wb") as file:
+    with open_unnamed_file() as file:
         file.write(content)
         file.flush()
-        return f"/proc/self/fd/{os.dup(descriptor)}"
+        return f"/proc/self/fd/{os.dup(file.fileno())}"
 
 
 def _create_context(ca: str | None, description: str) -> ssl.SSLContext:

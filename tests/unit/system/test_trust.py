@@ -1,6 +1,5 @@
 """A variable adds CAs to the system's, in a context and in the exported file alike."""
 
-import os
 import shutil
 import ssl
 import subprocess
@@ -113,8 +112,10 @@ def test_an_unusable_file_takes_no_trust_away(load, text, tmp_path, monkeypatch)
 
 @pytest.mark.parametrize("has_memfd", [True, False])
 def test_the_export_is_written_again_only_after_a_change(has_memfd, tmp_path, monkeypatch):
-    if not has_memfd:
-        monkeypatch.delattr(os, "memfd_create", raising=False)
+    if has_memfd:
+        monkeypatch.delattr("tempfile.TemporaryFile")
+    else:
+        monkeypatch.setattr("ctypes.CDLL", lambda _: object())
     write(trustme.CA(), tmp_path / "system.pem")
     monkeypatch.setenv("SSL_CERT_FILE", write(STRANGER, tmp_path / "company.pem"))
     assert export_system_cas() == export_system_cas()
