@@ -361,7 +361,7 @@ class Daemon:
         # A stopping node has left its waiting attempts and its pools to the next leader.
         has_left = self._loaded.stopping and self._loaded.config.cluster is not None
         waiting, pools = ({}, {}) if has_left else parts.admission_controller.describe()
-        waiting = parts.late_start_queue.add_waits(waiting)
+        waiting = parts.postponed_times.add_waits(parts.late_start_queue.add_waits(waiting))
         added = SnapshotFields(next_fires=parts.scheduler.next_fires())
         if warning := parts.pause_copier.warning:
             added.warnings = {"pause-warning": warning}

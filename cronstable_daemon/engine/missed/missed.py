@@ -110,7 +110,7 @@ class MissedRuns(RunObserver):
         part = self._find_window_part(job, gaps, now)
         policy = self._choose_policy(job, gaps, part, now)
         if part.is_whole:
-            reason = Reason.COALESCED if policy.deadline is None else Reason.STARTING_DEADLINE
+            reason = Reason.COALESCED  # Only the limit of `run-all` makes such a time a miss.
         if part.needed or part.superseded:
             gaps = subtract(gaps, [*part.superseded, *map(TimeRange.of, part.needed)])
         picks = window if isinstance(window, Picks) else None
@@ -161,7 +161,8 @@ class MissedRuns(RunObserver):
             mode = OnMissed.RUN_ONCE
         elif gaps and self._catch_up.is_overtaken(job, span(gaps).until, now):
             mode = OnMissed.SKIP
-        return MissedPolicy(mode, job.options.starting_deadline)
+        # `CatchUp` applies the deadline to a postponed time. Before the window ends, a newer one may take its place.
+        return MissedPolicy(mode, None if part.is_postponed else job.options.starting_deadline)
 
     def _queue(self, job: Job, plan: GapPlan, policy: MissedPolicy, part: _WindowPart, reason: Reason) -> bool:
         """Put the late runs into the backlog, and skip the times that they replace. Return False if it is full."""

@@ -39,6 +39,7 @@ class PostponedTimes:
     """Tells the postponed times from the missed ones, also after their window was edited or removed.
 
     Beside each backlog, the claim log or the checkpoint stores a *mark*. The times up to it count as postponed.
+    The log has one mark for all jobs, so it also covers an older catch-up that is still going on.
     A time that has not reached the backlog is only remembered in memory. So it counts as missed if the store is away,
     its window is removed, and then the daemon restarts.
     """

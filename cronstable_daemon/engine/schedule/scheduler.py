@@ -22,6 +22,7 @@ from cronstable_daemon.engine.missed.downtime.late import LateGapCollector
 from cronstable_daemon.engine.missed.downtime.stop import StopRecorder
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable_daemon.engine.occurrences.due import BACKWARD_LIMIT, REPLAY_LIMIT, DueOccurrence, DueQueue, Missed
+from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
 from cronstable_daemon.engine.recorder import RunRecorder
 from cronstable_daemon.engine.schedule.early import EarlyStarts
 from cronstable_daemon.engine.scope import JobScopes
@@ -159,6 +160,9 @@ class Scheduler:
             return None
         if decision.reason not in SILENT_SKIPS:
             decision = explain_window(span)
+            if (job.schedule.prev_before(at) or 0) < span.start:  # A frequent job gets one line for each window.
+                until = format_scheduled_at(span.end)
+                self._log.info("job %s: postponed until %s (maintenance window %s)", job.name, until, span.name)
         self._recorder.record(job, at, decision)
         self._due.unmark(job.name, at)
         self._late_gaps.postpone(job, at)

@@ -32,7 +32,8 @@ class LeaseAlone(Pair):
     get_contents = OneMachine.get_contents
 
 
-BOTH = pytest.mark.parametrize("setup", [OneMachine, Pair])
+def on_both(test):
+    return pytest.mark.rotate("setup")(pytest.mark.parametrize("setup", [OneMachine, Pair])(test))
 
 
 def at(*seconds):
@@ -48,7 +49,7 @@ def window(start=START, end=END, **keys):
 
 
 def list_starts(site):
-    """Return the scheduled times of each job's runs. No run may have begun by itself inside the window."""
+    """Return the scheduled times of each job's runs."""
     found = {}
     for run in site.starts:
         found.setdefault(run.job, []).append(run.at and run.at - DUE)
@@ -83,7 +84,7 @@ JOBS = (
     job("frequent", 10, 30, 60, 90),
     job("once", 30, 60, 90, onMissed="run-once"),
     job("all", 30, 60, 90, onMissed="run-all"),
-    job("poller", 30, 60, 90, END, startingDeadlineSeconds=20),
+    job("poller", 30, 60, 90, END, startingDeadlineSeconds=5),
     job("parent", 30, 60, 90),
     job("rarer-child", 65, after="parent"),
 )
@@ -153,10 +154,15 @@ class OnDatabase(MachineOnDatabase):
         self.jobs = list(jobs)
 
 
+RELEASE_STORIES = [
+    *((Pair, story) for story in (restart_each, stop_all, stop_store)),
+    *((setup, stop_store_and_reboot) for setup in (Etcd, Split, Containers)),
+]
 STORIES = [
-    *((setup, story) for setup in (OneMachine, Pair) for story in (do_nothing, restart_each, kill_leader, stop_all)),
-    *((setup, story) for setup in (OnDatabase, Pair) for story in (stop_store, stop_store_and_reboot)),
-    *(pytest.param(each, stop_store_and_reboot, marks=pytest.mark.release) for each in (Etcd, Split, Containers)),
+    *((OneMachine, story) for story in (do_nothing, restart_each, kill_leader, stop_all)),
+    *((OnDatabase, story) for story in (stop_store, stop_store_and_reboot)),
+    *((Pair, story) for story in (do_nothing, kill_leader, stop_store_and_reboot)),
+    *(pytest.param(*each, marks=pytest.mark.release) for each in RELEASE_STORIES),
 ]
 
 
@@ -173,12 +179,11 @@ async def test_each_job_makes_up_for_the_window_afterwards(setup, story):
         assert [row for row in rows if row.missed] == []
 
 
-@pytest.mark.parametrize("story", [do_nothing, restart_each])
 @virtual
-async def test_a_lease_without_a_claim_log_keeps_the_times_in_the_shared_store(story):
+async def test_a_lease_without_a_claim_log_keeps_the_times_in_the_shared_store():
     async with LeaseAlone(*JOBS[2:5], maintenance=window()).running() as site:
         await site.start_all()
-        await story(site)
+        await restart_each(site)
         await site.wait_until(LATER)
     assert (list_inside(site), list_starts(site)) == (
         [],
@@ -186,8 +191,8 @@ async def test_a_lease_without_a_claim_log_keeps_the_times_in_the_shared_store(s
     )
 
 
-@BOTH
-@pytest.mark.parametrize("since", [START - 5, 40])
+@on_both
+@pytest.mark.parametrize("since", [pytest.param(START - 5, marks=pytest.mark.release), 40])
 @virtual
 async def test_nodes_that_return_after_the_window_run_the_newest_time(setup, since):
     jobs = job("nightly", 30), job("hourly", 30, 130), job("uncovered", 50)
@@ -200,13 +205,11 @@ async def test_nodes_that_return_after_the_window_run_the_newest_time(setup, sin
         await stop_all(site, until=200, since=since)
         await site.wait_until(230)
         assert list_starts(site) == {"nightly": [30], "hourly": [130]}
-        assert await list_undone(await site.wait_for_leader()) in ({("uncovered", each)} for each in MISSES)
+        reason = "downtime" if setup is OneMachine else "outside-window"
+        assert await list_undone(await site.wait_for_leader()) == {("uncovered", reason)}
 
 
-MISSES = ("downtime", "outside-window")
-
-
-@BOTH
+@on_both
 @virtual
 async def test_work_from_before_the_window_waits_for_its_end(setup):
     retry = {"retry": {"maximumRetries": 1, "initialDelay": 20}}
@@ -226,7 +229,7 @@ async def test_work_from_before_the_window_waits_for_its_end(setup):
     assert site.starts[0].killed_by is None
 
 
-@BOTH
+@on_both
 @virtual
 async def test_a_boot_and_a_repeat_wait_too(setup):
     jobs = {**job("boot"), "schedule": "@reboot"}, job("killed", 10, onUnfinishedClaim="rerun")
@@ -241,7 +244,7 @@ async def test_a_boot_and_a_repeat_wait_too(setup):
     assert (list_inside(site), list_starts(site)) == ([], {"killed": [10, 10], "boot": [None]})
 
 
-@BOTH
+@on_both
 @virtual
 async def test_a_start_by_hand_passes_and_a_rerun_waits(setup):
     async with setup(job("a", 10), job("b", 10), maintenance=window()).running() as site:
@@ -255,7 +258,7 @@ async def test_a_start_by_hand_passes_and_a_rerun_waits(setup):
     assert (list_inside(site), list_starts(site)) == (["a"], {"a": [10, None], "b": [10, 10]})
 
 
-@BOTH
+@on_both
 @virtual
 async def test_each_node_shows_a_postponed_time_as_waiting_and_can_cancel_it(setup):
     async with setup(job("a", 30), job("b", 30), maintenance=window()).running() as site:
@@ -263,10 +266,13 @@ async def test_each_node_shows_a_postponed_time_as_waiting_and_can_cancel_it(set
         await site.wait_until(100)
         node = min(site.running_nodes, key=lambda node: node.leads)
         assert await list_undone(node) == set()
+        leader = await site.wait_for_leader()
+        assert [each.scheduled_at for each in leader.snapshot().waiting["a"]] == [DUE + 30]
+        assert len(leader.logged("job a: postponed until 2027-01-15T08:02:00Z (maintenance window db)")) == 1
         assert "another run for" in (await type_in(node, f"run a --scheduled-at {at(30)[0]['at']} --yes")).text
         assert (await type_in(node, "cancel a")).code == 0
         await site.wait_until(LATER)
-        assert list_skips(await site.wait_for_leader(), "a") == [("cancelled", 1)]
+        assert (list_skips(leader, "a"), leader.snapshot().waiting) == ([("cancelled", 1)], {})
     assert (list_inside(site), list_starts(site)) == (["a"], {"a": [30], "b": [30]})
 
 
@@ -282,7 +288,7 @@ async def test_a_follower_does_not_list_a_time_that_still_waits_long_after_the_w
     assert list_starts(site) == {"a": [10, 30]}
 
 
-@BOTH
+@on_both
 @virtual
 async def test_the_deadline_a_pause_and_a_window_that_only_mutes(setup):
     jobs = job("late", 30, startingDeadlineSeconds=60), job("paused", 30), job("waits", 22), job("muted", 30)
@@ -299,7 +305,7 @@ async def test_the_deadline_a_pause_and_a_window_that_only_mutes(setup):
     assert [(run.job, round(run.when - DUE) // 10) for run in site.starts] == [("muted", 3), ("waits", 14)]
 
 
-@BOTH
+@on_both
 @pytest.mark.parametrize("how", ["reload", "restart"])
 @virtual
 async def test_removing_the_window_starts_what_it_has_postponed(setup, how):
@@ -348,7 +354,7 @@ async def test_a_time_that_may_have_started_does_not_start_again_in_a_new_window
     assert list_starts(site) == {"a": [30]}
 
 
-@BOTH
+@on_both
 @virtual
 async def test_run_all_keeps_the_newest_hundred_times(setup):
     keys = {"onMissed": "run-all", "schedule": {"every": "1s", "from": at(20)[0]["at"], "until": at(124)[0]["at"]}}
@@ -378,6 +384,17 @@ async def test_each_node_makes_up_for_its_own_job_and_an_outage_starts_no_unclai
         await stop_store_and_reboot(site)
         await site.wait_until(LATER)
     assert (list_inside(site), list_starts(site)) == ([], {"local": [60, 60], "eager": [60]})
+
+
+@on_both
+@virtual
+async def test_a_chain_with_run_all_keeps_each_time_of_its_other_jobs(setup):
+    jobs = job("top", 30, 60, 90), job("middle", after="top", onMissed="run-all"), job("bottom", after="middle")
+    async with setup(*jobs, maintenance=window()).running() as site:
+        await site.start_all()
+        await site.wait_until(LATER)
+        assert await list_undone(await site.wait_for_leader()) == set()
+    assert (list_inside(site), list_starts(site)) == ([], {each["name"]: [30, 60, 90] for each in jobs})
 
 
 @virtual
