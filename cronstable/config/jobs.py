@@ -1,6 +1,6 @@
 """Builds the jobs of a file by applying defaults, parsing schedules and checking names and commands."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
@@ -227,6 +227,7 @@ class JobCollector(Struct):
             usable = tuple(self.calendars.select(*names))
             mistakes = [*self._check_names(*names)]
             free_days = FreeDays(self.now)
+            reviews: dict[Hashable, list[Problem]] = {}  # A review can search two years, and jobs share schedules.
             for name, options, layers in uses:
                 for key, item, problem in mistakes:
                     self._report_item(layers, key, item, problem if options.enabled else excuse_disabled(problem))
@@ -236,10 +237,13 @@ class JobCollector(Struct):
                 self._jobs[name] = Job(
                     name, job.command, schedule, options, job.source, job.runner, job.runner_settings
                 )
-                if options.enabled:
-                    problems = self._review_calendars(schedule, may_never_fire=not free_days.has_one(schedule))
-                    for problem in (*problems, *_check_sla(schedule, options)):
-                        self.report_at(name, problem, "cronstable")
+                if not options.enabled:
+                    continue
+                times = schedule.resolved, schedule.day_match, schedule.zone
+                if times not in reviews:
+                    reviews[times] = self._review_calendars(schedule, may_never_fire=not free_days.has_one(schedule))
+                for problem in (*reviews[times], *_check_sla(schedule, options)):
+                    self.report_at(name, problem, "cronstable")
 
     def _check_names(self, excepted: Sequence[str], only_on: Sequence[str]) -> Iterator[tuple[str, str, Problem]]:
         """Yield each problem with its key and its item."""
