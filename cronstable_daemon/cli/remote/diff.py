@@ -3,8 +3,10 @@
 import json
 import os
 import shlex
+from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
 from functools import partial
 from typing import Final
 
@@ -209,7 +211,7 @@ def _report(baseline: _Baseline, config: Config, difference: Difference, *, as_j
         texts: list[Json] = [_format_warning(each, Reach({}, {})) for each in warnings]
         show_json({**ids, **_to_json(difference, locator), **({"warnings": texts} if texts else {})})
     else:
-        _show(difference, locator)
+        _show(difference, locator, baseline.read_now)
         for warning in warnings:
             click.echo(f"cronstable: warning: {sanitize(_format_warning(warning, baseline.reach))}", err=True)
         _show_totals(difference, len(warnings))
@@ -506,7 +508,7 @@ def _to_json(difference: Difference, locator: KeyLocator) -> dict[str, Json]:
     return document
 
 
-def _show(difference: Difference, locator: KeyLocator) -> None:
+def _show(difference: Difference, locator: KeyLocator, read_now: Callable[[], float]) -> None:
     colours = is_terminal()
 
     def print_line(text: str, colour: str) -> None:
@@ -533,8 +535,8 @@ def _show(difference: Difference, locator: KeyLocator) -> None:
     for name, calendar in difference.calendars.items():
         print_line(f"{calendar.sign} calendar {sanitize(name)}", _COLOURS[calendar.sign])
         if calendar.sign == "~":
-            _show_dates("-", calendar.removed)
-            _show_dates("+", calendar.added)
+            _show_dates("-", calendar.removed, read_now)
+            _show_dates("+", calendar.added, read_now)
     for name, window in difference.windows.items():
         print_line(f"{window.sign} maintenance window {sanitize(name)}", _COLOURS[window.sign])
         if window.sign != "-":
@@ -566,8 +568,13 @@ def _show_rest(difference: Difference) -> None:
         click.echo(f"not compared: hidden values of {count} under {sanitize(keys)}")
 
 
-def _show_dates(sign: str, dates: Sequence[str]) -> None:
-    for text in dates[:MAX_DATES_SHOWN]:
+def _show_dates(sign: str, dates: Sequence[str], read_now: Callable[[], float]) -> None:
+    first = 0
+    if len(dates) > MAX_DATES_SHOWN:
+        # Holidays and working days begin in 1970. Those from this month on matter.
+        month = f"{datetime.fromtimestamp(read_now(), UTC):%Y-%m}"
+        first = min(bisect_left(dates, month), len(dates) - MAX_DATES_SHOWN)
+    for text in dates[first : first + MAX_DATES_SHOWN]:
         click.echo(f"    {sign} {sanitize(text)}")
     if len(dates) > MAX_DATES_SHOWN:
         click.echo(f"    {sign} and {len(dates) - MAX_DATES_SHOWN} more; --json shows all")

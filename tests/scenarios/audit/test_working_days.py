@@ -82,6 +82,14 @@ async def test_later_months_are_checked_too(dates, effect, caplog, tmp_path):
 
 
 @virtual
+async def test_diff_lists_the_coming_days_of_another_working_day(tmp_path):
+    async with running("alone", INVOICES, calendars={"mid": {"workingDay": 1}}) as (_, node):
+        (tmp_path / "new.yaml").write_text(json.dumps({"jobs": [INVOICES], "calendars": {"mid": {"workingDay": 2}}}))
+        said = await type_in(node, f"diff {tmp_path}/new.yaml")
+        assert "~ calendar mid\n    - 2027-01-01\n    - 2027-02-01\n" in said.text
+
+
+@virtual
 async def test_a_former_version_keeps_its_days_when_the_calendar_is_gone():
     every = {**INVOICES, "schedule": "* * * * *"}
     async with running("alone", every, calendars=close(14, 15)) as (fleet, node):
