@@ -426,7 +426,7 @@ class Node:
             stdout=Mock(
                 write=lambda data, run: self.console.extend(data), must_wait=lambda run: False, take_losses=set
             ),
-            is_log_json=False,
+            json_log=None,
             instance_lock=self.lock,
             refusal_record=RefusalRecord([]),
             streams=self.streams,

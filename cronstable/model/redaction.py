@@ -1,9 +1,12 @@
 """Detects secrets by position or form, and removes them from text."""
 
+import json
 import re
 from base64 import b64decode
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from typing import Final
 from urllib.parse import unquote, unquote_plus
 
@@ -13,6 +16,13 @@ from cronstable.model.secret_names import is_plain_setting, key_looks_secret, lo
 MIN_SECRET_LENGTH: Final = 4
 """The length of the shortest secret that is redacted. Masking shorter ones would only garble the text."""
 
+MAX_ESCAPE_LEVELS: Final = 2
+"""A line of JSON may quote other JSON, such as the body of a request."""
+
+_JSON_ESCAPE: Final = re.compile(
+    r'\\(?:["\\/bfnrt]|u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2})|u(?i:[0-9a-f]{4}))'
+)
+"""Matches the escape of one character. One beyond U+FFFF takes a pair of surrogates."""
 _URL_WITH_PATH: Final = re.compile(r"://[^\s/?#]*(/+[^\s/]|/*[?#])|\?[\w.%-]+=")
 _ASSIGNMENT: Final = re.compile(r"""(?<![\w.-])([\w.-]+)["'\\]*\s*[:=]+\s*(?=\S)""")
 
@@ -96,7 +106,10 @@ def list_secret_parts(secret: str, *, keep_words: bool) -> set[str]:
 
 
 class Mask:
-    """Replaces secrets in text, longest first. A secret's lines and a URL's parts are replaced alone too."""
+    """Replaces secrets in text, longest first. A secret's lines and a URL's parts are replaced alone too.
+
+    A secret is also found where JSON has escaped some of its characters.
+    """
 
     def __init__(self, secrets: Iterable[str]) -> None:
         self._secrets = set(secrets)
@@ -124,7 +137,7 @@ class Mask:
         if is_cut:
             start = max(start, len(self._parts[0]) - 1)
         # A substring search is many times faster than a regular expression, and most output has no secret.
-        present = [part for part in self._parts if part in text]
+        present = sorted(_find_spellings(self._parts, text, MAX_ESCAPE_LEVELS), key=lambda part: (-len(part), part))
         if not present:
             return text[start:]
         # The pattern has the mask too, so that a secret is not found inside an earlier mask.
@@ -134,6 +147,31 @@ class Mask:
                 start = min(start, found.start())
                 break
         return pattern.sub(MASK, text[start:])
+
+
+def _find_spellings(parts: Sequence[str], text: str, levels: int) -> set[str]:
+    """Return the parts that are in ``text``, and each piece of it that spells one with up to ``levels`` of escapes."""
+    found = {part for part in parts if part in text}
+    if not levels or "\\" not in text:
+        return found
+    decoded = _JSON_ESCAPE.sub(lambda escape: _decode_escape(escape[0]), text)
+    if len(decoded) == len(text) or not (inner := _find_spellings(parts, decoded, levels - 1)):
+        return found
+    # Each escape has become one character. `saved[n]` is how much shorter the first n escapes have made the text.
+    places, saved = [], [0]
+    for escape in _JSON_ESCAPE.finditer(text):
+        places.append(escape.start() - saved[-1])
+        saved.append(saved[-1] + len(escape[0]) - 1)
+    for part in inner:
+        for match in re.finditer(re.escape(part), decoded):
+            start, end = (index + saved[bisect_left(places, index)] for index in match.span())
+            found.add(text[start:end])
+    return found
+
+
+@lru_cache(maxsize=1024)
+def _decode_escape(escape: str) -> str:
+    return str(json.loads(f'"{escape}"'))
 
 
 def _list_masked_parts(secret: str) -> Iterator[str]:

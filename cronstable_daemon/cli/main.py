@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import redirect_stdout
 from typing import Final, NoReturn
 lazy import logging
+lazy import socket
 
 from cronstable_daemon.cli.registry import COMMANDS, COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, USAGE, Task
 from cronstable_daemon.start.refusal import print_refusal
@@ -24,6 +25,7 @@ lazy from cronstable_daemon.cli.completion import complete
 lazy from cronstable_daemon.cli.loading import load_once
 lazy from cronstable_daemon.cli.plugin_commands import list_plugin_commands
 lazy from cronstable_daemon.cli.subcommand import invoke
+lazy from cronstable_daemon.lifecycle.json_log import JsonLog
 lazy from cronstable_daemon.loading.loaders import print_findings
 
 LOG_FORMATS: Final = ("text", "json")
@@ -169,14 +171,15 @@ def _run_options(options: argparse.Namespace, prepare_tls: Callable[[], None]) -
     if options.debug:
         _show_tracebacks(has_log=not is_check)
     as_json = log_format == "json" and not is_check
+    json_log = JsonLog(socket.gethostname()) if as_json else None
     if options.log_level.lower() not in LEVELS:
-        print_refusal(f"unknown log level {options.log_level!r}; one of: {', '.join(LEVELS)}", as_json=as_json)
+        print_refusal(f"unknown log level {options.log_level!r}; one of: {', '.join(LEVELS)}", json_log)
         return USAGE
     try:
         grace = _parse_grace(options.shutdown_grace or os.environ.get("CRONSTABLE_SHUTDOWN_GRACE", ""))
     except ValueError:
         source = "--shutdown-grace" if options.shutdown_grace else "CRONSTABLE_SHUTDOWN_GRACE"
-        print_refusal(f"{source} must be seconds or a length such as 90s or 1h30m", as_json=as_json)
+        print_refusal(f"{source} must be seconds or a length such as 90s or 1h30m", json_log)
         return USAGE
     path = options.config
     if path is None:
@@ -184,7 +187,7 @@ def _run_options(options: argparse.Namespace, prepare_tls: Callable[[], None]) -
             print_refusal(
                 f"there is no {DEFAULT_CONFIG}; name a file or directory with -c, "
                 "or write a starter with 'cronstable init'",
-                as_json=as_json,
+                json_log,
             )
             if not as_json:
                 _build_parser().print_usage(sys.stderr)
@@ -196,7 +199,7 @@ def _run_options(options: argparse.Namespace, prepare_tls: Callable[[], None]) -
         return _validate(path, options.format, print_id=options.job_set_id, offline=options.offline)
     switch = os.environ.get("CRONSTABLE_KEEP_GOING", "").lower()
     if switch not in _SWITCH:
-        print_refusal("CRONSTABLE_KEEP_GOING must be 1 or 0", as_json=as_json)
+        print_refusal("CRONSTABLE_KEEP_GOING must be 1 or 0", json_log)
         return USAGE
     keep_going = options.keep_going or _SWITCH[switch]
     with handle_early_signals():

@@ -15,6 +15,7 @@ from cronstable_daemon.engine.reporting.delivery import MakeNotifier
 from cronstable_daemon.engine.state.client import MakeStore
 from cronstable_daemon.lifecycle.host import Seams
 from cronstable_daemon.lifecycle.instance_lock import InstanceLock
+from cronstable_daemon.lifecycle.json_log import JsonLog
 from cronstable_daemon.lifecycle.plugin_imports import PluginImporter
 from cronstable_daemon.lifecycle.refusal_record import RefusalRecord
 from cronstable_daemon.lifecycle.services import MakeService
@@ -53,8 +54,8 @@ class Dependencies(Struct, frozen=True, kw_only=True):
     table: ProcessTable
     reaper: Reaper
     stdout: Console
-    is_log_json: bool
-    """Whether the output of runs is written as JSON. Commands then inherit no stream."""
+    json_log: JsonLog | None
+    """Set if the log and the output of runs are written as JSON. Commands then inherit no stream."""
     streams: Sequence[StandardStream]
     """The daemon's stdout and stderr, as commands inherit them."""
     log: logging.Logger

@@ -9,16 +9,16 @@ from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdo
 
 lazy from _typeshed import ReadableBuffer
 
-from cronstable_daemon.lifecycle.json_log import format_json_message
+from cronstable_daemon.lifecycle.json_log import JsonLog
 from cronstable_daemon.system.console import Console
 
 
 @contextmanager
-def print_as_json(output: Console, errors: Console) -> Iterator[None]:
+def print_as_json(json_log: JsonLog, output: Console, errors: Console) -> Iterator[None]:
     """Convert each line of ``sys.stdout`` and ``sys.stderr``. A warning or a thread's traceback is one entry."""
     with ExitStack() as undo:
-        undo.enter_context(redirect_stdout(_open_text(_JsonLines(output, "stdout", logging.INFO))))
-        undo.enter_context(redirect_stderr(_open_text(_JsonLines(errors, "stderr", logging.WARNING))))
+        undo.enter_context(redirect_stdout(_open_text(_JsonLines(json_log, output, "stdout", logging.INFO))))
+        undo.enter_context(redirect_stderr(_open_text(_JsonLines(json_log, errors, "stderr", logging.WARNING))))
         logging.captureWarnings(capture=True)
         undo.callback(logging.captureWarnings, capture=False)
         undo.callback(setattr, threading, "excepthook", threading.excepthook)
@@ -38,8 +38,9 @@ def _open_text(lines: _JsonLines) -> io.TextIOWrapper:
 class _JsonLines(io.RawIOBase):
     """Writes each line to a console as JSON. It uses no logger, because a handler may write to this stream."""
 
-    def __init__(self, console: Console, name: str, level: int) -> None:
+    def __init__(self, json_log: JsonLog, console: Console, name: str, level: int) -> None:
         self.name = name
+        self._json_log = json_log
         self._console = console
         self._level = level
         self._rest = b""
@@ -56,7 +57,7 @@ class _JsonLines(io.RawIOBase):
         for line in filter(None, lines):
             text = line.decode("utf-8", "replace")
             if not _is_json_object(text):  # A handler of the `logging` section may write JSON itself.
-                text = format_json_message(text, self._level, logger=self.name)
+                text = self._json_log.format_notice(text, self._level, logger=self.name)
             self._console.write(f"{text}\n".encode())
         return len(added)
 

@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from cronstable.config import ClusterConfig, Config, LoadResult
 from cronstable.config.format import finding_to_json, format_advisories, format_findings
+from cronstable.config.loaded import LoadedConfig
 from cronstable.config.model import StateConfig
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Severity
@@ -41,7 +42,7 @@ from cronstable_daemon.lifecycle.dependencies import Dependencies, Supervisor
 from cronstable_daemon.lifecycle.host import Seams
 from cronstable_daemon.lifecycle.identity import DaemonNames, list_daemon_names
 from cronstable_daemon.lifecycle.instance_lock import InstanceLock
-from cronstable_daemon.lifecycle.json_log import JsonFormatter, format_json_message
+from cronstable_daemon.lifecycle.json_log import JsonLog
 from cronstable_daemon.lifecycle.plugin_imports import PluginImporter
 from cronstable_daemon.lifecycle.refusal_record import RefusalRecord
 from cronstable_daemon.lifecycle.stray_output import print_as_json
@@ -74,11 +75,6 @@ class DaemonOptions(Struct, frozen=True):
     grace: Seconds | None = None
     keep_going: bool = False
 
-    @property
-    def is_log_json(self) -> bool:
-        """True if every line on stdout and stderr must be JSON."""
-        return self.log_format == "json"
-
 
 def serve(options: DaemonOptions) -> int:
     """Run the daemon until it stops, and return the exit code."""
@@ -87,36 +83,39 @@ def serve(options: DaemonOptions) -> int:
     hold_standard_descriptors()
     keep_descriptors_from_children()
     clean_signal_state()
-    notice = partial(format_json_message, level=logging.WARNING) if options.is_log_json else format_plain_notice
+    json_log = JsonLog(socket.gethostname()) if options.log_format == "json" else None
+    notice = format_plain_notice if json_log is None else partial(json_log.format_notice, level=logging.WARNING)
     output = Console(1, format_notice=notice)
     errors = Console(2, format_notice=notice, after=output)
-    log = _set_up_logging(errors, options)
+    log = _set_up_logging(errors, options.level, json_log)
     try:
-        if options.is_log_json:
-            return _serve_with_json(options, log, output, errors)
-        return _serve(options, log, output, errors)
+        if json_log is not None:
+            return _serve_with_json(options, log, json_log, output, errors)
+        return _serve(options, log, None, output, errors)
     finally:
         output.close()
         errors.close()
 
 
-def _serve_with_json(options: DaemonOptions, log: logging.Logger, output: Console, errors: Console) -> int:
-    with print_as_json(output, errors):
+def _serve_with_json(
+    options: DaemonOptions, log: logging.Logger, json_log: JsonLog, output: Console, errors: Console
+) -> int:
+    with print_as_json(json_log, output, errors):
         try:
-            return _serve(options, log, output, errors)
+            return _serve(options, log, json_log, output, errors)
         except Exception:  # noqa: BLE001 - the interpreter would print the traceback as plain text
-            entry = format_json_message("the daemon has failed", logging.CRITICAL, exception=traceback.format_exc())
+            entry = json_log.format_notice("the daemon has failed", logging.CRITICAL, exception=traceback.format_exc())
             print(entry, file=sys.stderr)
             return 1
 
 
-def _print_refused_config(result: LoadResult, options: DaemonOptions) -> None:
-    if not options.is_log_json:
-        print_findings(result, options.form)
+def _print_refused_config(result: LoadResult, form: str, json_log: JsonLog | None) -> None:
+    if json_log is None:
+        print_findings(result, form)
         return
     for finding in result.findings:
         text, level = format_findings([finding]), _FINDING_LEVELS[finding.severity]
-        print(format_json_message(text, level, finding=finding_to_json(finding)), file=sys.stderr)
+        print(json_log.format_notice(text, level, finding=finding_to_json(finding)), file=sys.stderr)
 
 
 def _is_typed() -> bool:
@@ -132,7 +131,9 @@ def _tell_of_refusal(path: str, errors: str, files: Sequence[str], plugins: Plug
     tell_of_refusal(path, errors, files, plugins, log)
 
 
-def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors: Console) -> int:
+def _serve(
+    options: DaemonOptions, log: logging.Logger, json_log: JsonLog | None, output: Console, errors: Console
+) -> int:
     supervisor = _connect_to_systemd(log)
     plugins = load_plugins_and_warn(log.warning)
     store = DefaultStore(options.path, os.environ, log)
@@ -140,10 +141,12 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
     load = partial(load_and_record_host, partial(store.load, read))
     first = load_at_start(load, log.warning)
     if first.config is None:
-        _print_refused_config(first, options)
+        _print_refused_config(first, options.form, json_log)
         found = [finding for finding in first.findings if finding.severity is Severity.ERROR]
         _tell_of_refusal(options.path, format_findings(found), [each.file for each in found], plugins, log)
         return 1
+    if json_log is not None:
+        json_log.loaded = LoadedConfig(first.config, socket.gethostname())  # until the daemon has its own
     for advisory in format_advisories(first.findings):
         log.warning("%s", advisory)
     if not _check_process_start(first.config, log):
@@ -189,7 +192,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
         spawner=spawner,
         table=ProcTable(scanner),
         stdout=output,
-        is_log_json=options.is_log_json,
+        json_log=json_log,
         streams=(PosixStream("stdout", output, threads), PosixStream("stderr", errors, threads)),
         load=load,
         hostname=socket.gethostname(),
@@ -254,17 +257,17 @@ def _tune_garbage_collector() -> None:
 
 async def _run(first: LoadResult, config: Config, deps: Dependencies) -> int:
     if refusal := await deps.instance_lock.acquire(config):
-        print_refusal(refusal, as_json=deps.is_log_json)
+        print_refusal(refusal, deps.json_log)
         return 1
     code = await assemble(first, config, deps).run()
     ignore_late_signals()
     return code
 
 
-def _set_up_logging(errors: Console, options: DaemonOptions) -> logging.Logger:
+def _set_up_logging(errors: Console, level: str, json_log: JsonLog | None) -> logging.Logger:
     handler = ConsoleHandler(errors)
-    handler.setFormatter(JsonFormatter() if options.is_log_json else logging.Formatter(TEXT_LOG_FORMAT))
-    logging.basicConfig(level=options.level, handlers=[handler], force=True)
+    handler.setFormatter(json_log or logging.Formatter(TEXT_LOG_FORMAT))
+    logging.basicConfig(level=level, handlers=[handler], force=True)
     # Our formats do not show these fields, and collecting them costs time for every record.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging._srcfile = None

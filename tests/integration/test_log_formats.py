@@ -2,6 +2,7 @@
 
 import json
 import signal
+import socket
 from contextlib import suppress
 
 import psutil
@@ -22,6 +23,19 @@ def run_once(daemon, job, *options, **sections):
 
 def read_entries(daemon):
     return [json.loads(line) for line in daemon.read_log().splitlines()]
+
+
+def test_a_json_line_is_nested_after_masking_and_each_record_has_its_origin(daemon):
+    job = {
+        "command": r"""printf '%s\n' '{"job": "other", "login": "geh\u00e9im"}'""",
+        "environment": {"LOGIN": {"value": "gehéim"}},
+        "tags": ["billing"],
+    }
+    run_once(daemon, job, *JSON)
+    entries = read_entries(daemon)
+    assert [entry["data"] for entry in entries if "line" in entry] == [{"job": "other", "login": "[redacted]"}]
+    assert {entry["node"] for entry in entries} == {socket.gethostname()}
+    assert {(entry["job"], *entry["tags"]) for entry in entries if "job" in entry} == {("export", "billing")}
 
 
 def test_output_that_is_not_captured_is_masked_json_and_fails_no_run(daemon):

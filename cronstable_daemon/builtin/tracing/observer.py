@@ -4,7 +4,8 @@ The SDK reads its settings from ``OTEL_*`` and exports in its own thread. It is 
 """
 
 import logging
-from collections.abc import AsyncIterator, Mapping, MutableMapping
+import math
+from collections.abc import AsyncIterator, Callable, Mapping, MutableMapping
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -14,7 +15,7 @@ lazy from opentelemetry.sdk.trace import TracerProvider
 lazy from opentelemetry.trace import Span, StatusCode, set_span_in_context
 lazy from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from cronstable.api import Job, Observer, ObserverContext, Outcome, RunKey, RunRecord, Seconds
+from cronstable.api import Host, Job, Observer, ObserverContext, Outcome, RunKey, RunRecord, Seconds
 lazy from cronstable.api import export_system_cas
 
 ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
@@ -24,6 +25,7 @@ CREDENTIAL_PROVIDERS = (
     "OTEL_PYTHON_EXPORTER_OTLP_HTTP_TRACES_CREDENTIAL_PROVIDER",
 )
 IMPORT_TIMEOUT: Seconds = 60.0
+NAME_MAX_AGE: Seconds = 10.0
 FLUSH_TIMEOUT: Seconds = 5.0
 """How long a stopping daemon waits for spans to be exported."""
 
@@ -31,7 +33,8 @@ FLUSH_TIMEOUT: Seconds = 5.0
 @asynccontextmanager
 async def observe(context: ObserverContext) -> AsyncIterator[Observer | None]:
     """Provide the tracer if an endpoint is set, and wait briefly for its spans at shutdown."""
-    threads, create = context.host.threads, partial(create_tracer, context.environ, context.host.log)
+    threads = context.host.threads
+    create = partial(create_tracer, context.environ, context.host.log, _NodeName(context.host).read)
     spans = await threads.run(create, timeout=IMPORT_TIMEOUT, lane="observers")
     yield spans
     if spans is not None:
@@ -39,7 +42,23 @@ async def observe(context: ObserverContext) -> AsyncIterator[Observer | None]:
             await threads.run(spans.close, timeout=FLUSH_TIMEOUT, lane="tracing")
 
 
-def create_tracer(environ: Mapping[str, str], log: logging.Logger) -> RunSpans | None:
+class _NodeName:
+    """The node's name, which a reload can change. A snapshot of thousands of jobs is too costly for each run."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._name = ""
+        self._expires_at = -math.inf
+
+    def read(self) -> str:
+        now = self._host.clock.now().boot
+        if now >= self._expires_at:
+            self._name = self._host.snapshot().node_name
+            self._expires_at = now + NAME_MAX_AGE
+        return self._name
+
+
+def create_tracer(environ: Mapping[str, str], log: logging.Logger, read_node: Callable[[], str]) -> RunSpans | None:
     """Create the tracer. Return None if tracing is off, or with a warning if the SDK is missing."""
     configured = next((name for name in ENDPOINTS if environ.get(name)), None)
     if configured is None or not _is_export_wanted(environ, log):
@@ -66,7 +85,7 @@ def create_tracer(environ: Mapping[str, str], log: logging.Logger) -> RunSpans |
         with suppress(OSError):
             session.verify = export_system_cas(with_certifi=True)
     provider.add_span_processor(BatchSpanProcessor(exporter))
-    return RunSpans(provider, environ)
+    return RunSpans(provider, environ, read_node)
 
 
 def _is_export_wanted(environ: Mapping[str, str], log: logging.Logger) -> bool:
@@ -90,8 +109,9 @@ def _read_list(environ: Mapping[str, str], name: str) -> set[str]:
 class RunSpans(Observer):
     """Opens a span for each run. Spans are children of the daemon's own ``TRACEPARENT``, if it has one."""
 
-    def __init__(self, provider: TracerProvider, environ: Mapping[str, str]) -> None:
+    def __init__(self, provider: TracerProvider, environ: Mapping[str, str], read_node: Callable[[], str]) -> None:
         self._provider = provider
+        self._read_node = read_node
         self._tracer = provider.get_tracer("cronstable")
         is_off = "none" in _read_list(environ, "OTEL_PROPAGATORS")
         self._propagator = CompositePropagator([] if is_off else [TraceContextTextMapPropagator()])
@@ -105,7 +125,9 @@ class RunSpans(Observer):
             f"run {job.name}",
             context=self._parent,
             attributes={
+                "cronstable.node": self._read_node(),
                 "cronstable.job": job.name,
+                "cronstable.tags": job.options.tags,
                 "cronstable.run_id": key.run_id,
                 "cronstable.attempt": key.attempt,
                 "cronstable.trigger": key.trigger.value,

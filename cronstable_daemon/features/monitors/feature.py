@@ -145,7 +145,7 @@ class MonitorsFeature(Feature):
         self.stream_watch = StreamWatch(
             streams=deps.streams,
             stdout=deps.stdout,
-            are_inherited=not deps.is_log_json,
+            are_inherited=deps.json_log is None,
             loaded=core.loaded_config,
             active=core.active_runs,
             cluster_runs=view.shared_runs,

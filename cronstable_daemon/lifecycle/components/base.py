@@ -62,6 +62,8 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
     parts.tasks = anyio.create_task_group()
     parts.background_tasks = BackgroundTasks(parts.tasks)
     parts.loaded_config = LoadedConfig(config, deps.hostname)
+    if deps.json_log is not None:
+        deps.json_log.loaded = parts.loaded_config
     parts.event_bus = EventBus(parts.log)
     parts.recent_output = RecentOutput()
     parts.daemon_host = DaemonHost(seams=deps.seams, log=parts.log, bus=parts.event_bus, hub=parts.recent_output)

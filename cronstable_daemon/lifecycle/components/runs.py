@@ -37,7 +37,6 @@ from cronstable_daemon.engine.runs.remote_run import RemoteRuns
 from cronstable_daemon.engine.state.site import SiteName
 from cronstable_daemon.lifecycle.components.components import Components
 from cronstable_daemon.lifecycle.dependencies import Dependencies
-from cronstable_daemon.lifecycle.json_log import format_json_lines
 
 
 def build_admission(parts: Components) -> None:
@@ -189,7 +188,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
     parts.lease_guard = LeaseGuard(
         gate=parts.gate, cluster=parts.cluster_manager, active=parts.active_runs, clock=parts.clock, log=parts.log
     )
-    render = format_json_lines if deps.is_log_json else LineBatch.format_text
+    render = LineBatch.format_text if deps.json_log is None else deps.json_log.format_lines
     parts.output_sink = OutputSink(deps.stdout, parts.recent_output, parts.log_stores, parts.clock, render)
     remote_runs = RemoteRuns(
         factories=parts.runner_factories,
@@ -253,7 +252,7 @@ def _make_run_tools(parts: Components, deps: Dependencies) -> RunTools:
         environ=deps.environ,
         streams=deps.streams,
         on_stuck=parts.active_runs.set_stuck,
-        render_uncaptured=format_json_lines if deps.is_log_json else None,
+        render_uncaptured=None if deps.json_log is None else deps.json_log.format_lines,
         relay_tasks=parts.tasks,
     )
 

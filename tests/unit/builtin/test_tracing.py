@@ -25,7 +25,7 @@ PARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 def spans(environ: dict[str, str] | None = None) -> tuple[RunSpans, InMemorySpanExporter]:
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    return RunSpans(provider, environ or {}), exporter
+    return RunSpans(provider, environ or {}, lambda: "n"), exporter
 
 
 def begin(maker: RunSpans) -> dict[str, str]:
@@ -54,7 +54,9 @@ def test_a_run_is_one_span_and_passes_its_context_to_the_process() -> None:
     assert span.name == "run a"
     assert span.attributes is not None
     assert dict(span.attributes) == {
+        "cronstable.node": "n",
         "cronstable.job": "a",
+        "cronstable.tags": (),
         "cronstable.run_id": "r1",
         "cronstable.attempt": 1,
         "cronstable.trigger": "retry",
@@ -104,7 +106,7 @@ def test_a_run_that_never_started_ends_its_span_without_an_outcome() -> None:
     "environ", [{}, {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318", "OTEL_SDK_DISABLED": "true"}]
 )
 def test_without_an_endpoint_there_are_no_spans(environ: dict[str, str]) -> None:
-    assert create_tracer(environ, LOG) is None
+    assert create_tracer(environ, LOG, str) is None
 
 
 @pytest.mark.parametrize(
@@ -126,7 +128,7 @@ def test_the_standard_switches_are_followed(monkeypatch, caplog, name, value, sp
     exporter, variables = InMemorySpanExporter(), {}
     module = SimpleNamespace(OTLPSpanExporter=lambda session: exporter)
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", module)
-    if tracer := create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "unused", name: value}, LOG):
+    if tracer := create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "unused", name: value}, LOG, str):
         tracer.on_starting(JOB, KEY, variables)
         tracer.on_ended(JOB, KEY, None)
         tracer.close()
@@ -138,7 +140,7 @@ def test_an_endpoint_without_the_otel_extra_is_logged(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", None)
-    assert create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}, LOG) is None
+    assert create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}, LOG, str) is None
     assert "cronstable[otel]" in caplog.text
 
 
@@ -152,7 +154,7 @@ def test_the_user_s_service_name_and_attributes_win(monkeypatch, name, attribute
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", module)
     monkeypatch.setenv("OTEL_SERVICE_NAME", name)
     monkeypatch.setenv("OTEL_RESOURCE_ATTRIBUTES", attributes)
-    tracer = create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "unused"}, LOG)
+    tracer = create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "unused"}, LOG, str)
     begin(tracer)
     tracer.on_ended(JOB, KEY, None)
     tracer.close()
@@ -165,5 +167,5 @@ def test_no_connection_stays_open_between_exports_unless_the_user_provides_the_s
     module = SimpleNamespace(OTLPSpanExporter=lambda session: sessions.append(session) or InMemorySpanExporter())
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", module)
     for more in ({}, {"OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER": "own"}):
-        create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "unused", **more}, LOG).close()
+        create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "unused", **more}, LOG, str).close()
     assert [session and session.headers["connection"] for session in sessions] == ["close", None]
