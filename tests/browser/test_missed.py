@@ -48,9 +48,10 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
     missed = find_downtime(restarted.get("jobs/tick/runs?limit=1000"))
     missed |= {"scheduled_at": "2026-01-02T03:00:00+00:00", "started_at": None, "skipped_until": None}
     skipped = {key: value for key, value in missed.items() if key != "missed"}
-    skipped |= {"skip_reason": "paused", "skip_detail": "paused by ops"}
+    skipped |= {"skip_reason": "paused", "skip_detail": "paused by ops", "word": "skipped"}
     job = restarted.get("jobs/tick") | {"running": False, "running_on": None}
-    rows = {"lost": missed, "spared": skipped, "doubtful": missed | {"skip_reason": "fate-unknown"}}
+    doubtful = missed | {"skip_reason": "fate-unknown", "word": "may have run"}
+    rows = {"lost": missed, "spared": skipped, "doubtful": doubtful}
     late = {"job": "lost", "node": "node-b", "scheduled_at": missed["scheduled_at"], "count": 2, "missed": True}
     page = open_page("about:blank")
     health = {"lost": "missed", "spared": "ok", "doubtful": "missed"}
