@@ -1,7 +1,7 @@
 """Predicts for ``diff`` which job gets the past of which. It applies the daemon's rules to the masked definitions."""
 
 import os
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC
@@ -24,8 +24,12 @@ from cronstable.model.job_edits import WORK_KEYS, Work, find_renames, pair_by_wo
 from cronstable_daemon.cli.remote.client import to_object
 from cronstable_daemon.http_api.jobs import DefinitionJson
 
+MAX_SEAL_TRIES: Final = 300_000
+"""They take a few seconds. After that, a removed job that looks like an added one is doubtful."""
 _LINE_OPTIONS: Final = JobOptions(from_crontab=True)
 
+type _Hidden = tuple[tuple[str, bytes], ...]
+"""The masked values of a job's work, by key."""
 type UnsetByJob = Mapping[str, Sequence[UnsetVariable]]
 type _Uses = frozenset[tuple[str, str]]
 """The keys of a job's work that use unset variables, each with such a variable."""
@@ -199,6 +203,31 @@ def _follow_lines(found: Successors, rows: Mapping[str, DefinitionJson], jobs: S
             found.doubtful.append(name)
 
 
+class _SealSearch(Struct):
+    """Finds the hidden values that fit a job's seals. A seal is bound to the job's name, so each must be tried."""
+
+    key: bytes | None
+    tries: int = 0
+
+    @property
+    def is_exhausted(self) -> bool:
+        return self.tries >= MAX_SEAL_TRIES
+
+    def find(self, job: str, seals: Mapping[str, object], candidates: deque[_Hidden]) -> _Hidden | None:
+        """Go on after the last match, because generated jobs that are all renamed keep their order."""
+        if self.key is None:
+            return candidates[0]
+        for _ in range(len(candidates)):
+            if self.is_exhausted:
+                break
+            self.tries += 1
+            hidden = candidates[0]
+            candidates.rotate(-1)
+            if all(seal(self.key, job, name, value) == seals.get(name) for name, value in hidden):
+                return hidden
+        return None
+
+
 def _follow_work(
     found: Successors, gone: Mapping[str, DefinitionJson], added: Sequence[Job], key: bytes | None
 ) -> None:
@@ -206,23 +235,24 @@ def _follow_work(
     names = [*WORK_KEYS, *{job.runner for job in added if job.runner}]
     folders = _list_folders(gone.values(), added)
     old, new = dict[str, Work](), dict[str, Work]()
-    candidates: dict[str, list[tuple[tuple[str, bytes], ...]]] = {}  # the hidden values, by the visible ones
+    candidates: dict[str, deque[_Hidden]] = {}  # the hidden values, by the visible ones
     for job, definition in definitions(added):
         visible = _describe_work(definition.keys, names, folders)
         comparable = definition.hidden if key else {}
         hidden = tuple((name, comparable[name]) for name in names if name in comparable)
         schedule = _describe_schedule(job.name, definition.keys) if reads_name(job) else ""
         new[job.name] = Work(ascii((visible, hidden)), schedule)
-        candidates.setdefault(visible, []).append(hidden)
+        candidates.setdefault(visible, deque()).append(hidden)
+    search = _SealSearch(key)
     for old_name, row in gone.items():
         visible = _describe_work(to_mapping(row.get("keys")), names, folders)
         seals = to_object(row.get("hidden"))
-        for hidden in candidates.get(visible, ()):
-            if key is None or all(seal(key, old_name, name, value) == seals.get(name) for name, value in hidden):
-                old[old_name] = Work(
-                    ascii((visible, hidden)), _describe_schedule(old_name, to_mapping(row.get("keys")))
-                )
-                break
+        if visible not in candidates:
+            continue
+        if (match := search.find(old_name, seals, candidates[visible])) is not None:
+            old[old_name] = Work(ascii((visible, match)), _describe_schedule(old_name, to_mapping(row.get("keys"))))
+        elif search.is_exhausted:
+            found.doubtful.append(old_name)
         if key is None and old_name in old and not seals.keys().isdisjoint(names):
             found.doubtful.append(old_name)
     found.renamed |= find_renames(old, new)

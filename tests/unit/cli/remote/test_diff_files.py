@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from cronstable.config import load
 from cronstable.testing.clock import VirtualClock
 from cronstable_daemon.cli import loading
-from cronstable_daemon.cli.remote import diff
+from cronstable_daemon.cli.remote import diff, diff_renames
 from tests.daemons import get_plugins
 
 JOB = {"name": "a", "command": "work", "schedule": "0 3 * * *", "timezone": "UTC"}
@@ -123,3 +123,10 @@ def test_a_rename_that_needs_the_nodes_variable_may_be_one(tmp_path, keys, edit,
     found = diff._compare_with_node(running, read(JOB | keys | edit | {"name": "b"}, {}), diff._OWN_TOKEN).successors
     possible = {old: (each.jobs, each.variables) for old, each in found.possible.items()}
     assert (found.renamed, possible) == ({}, {"a": (["b"], ["V"])} if is_possible else {})
+
+
+@pytest.mark.parametrize(("step", "line"), [(1, "> a4 -> b4: counts as a rename"), (-1, "> a4: may count as renamed")])
+def test_renaming_all_generated_jobs_takes_a_bounded_search(compare_folders, monkeypatch, step, line):
+    monkeypatch.setattr(diff_renames, "MAX_SEAL_TRIES", 5)
+    old, new = ([JOB | {"name": f"{p}{i}", "environment": {"C": str(i)}} for i in range(5)] for p in "ab")
+    assert line in compare_folders({"jobs": old}, {"jobs": new[::step]})[1]
