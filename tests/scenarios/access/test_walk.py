@@ -37,7 +37,7 @@ OF_ONE_JOB = {
 OF_ALL_JOBS = {
     *("/actions", "/activity", "/audit", "/audit/repair-plan", "/audit/to-repair", "/calendar.ics", "/definitions"),
     *("/audit/confirm-plan", "/events", "/jobs", "/runs", "/status", "/summary"),
-    *(f"/schedule/{end}" for end in ("duplicates", "pressure", "starts", "why")),
+    *(f"/schedule/{end}" for end in ("duplicates", "next", "pressure", "starts", "why")),
 }
 SOMETIMES_OF_JOBS = {"/cluster", "/fleet", "/handover", "/schedule/preview", "/schedule/suggest", "/state"}
 WITHOUT_JOBS = {
