@@ -8,7 +8,7 @@ import time
 from collections import Counter, defaultdict
 
 from tests.seeded import excused
-from tests.seeded.draw import draw_plan, get_mix
+from tests.seeded.draw import draw_plan, draw_window, get_mix
 from tests.seeded.draw.faults import KINDS, MANUAL, ON_REQUEST
 from tests.seeded.evidence import show_time
 from tests.seeded.plan_text import format_plan, read_rare_cases
@@ -62,6 +62,9 @@ def _parse_arguments():
     parser.add_argument("--seeds", type=excused.parse_seeds, default=range(25), help="a seed, or FIRST-LAST")
     parser.add_argument("--only", default="", help="run only the seeds with this set-up, jobs or events")
     parser.add_argument("--faults", help=f"draw only these for endless jobs: none, or some of {','.join(kinds)}")
+    parser.add_argument(
+        "--windows", action="store_true", help="add a maintenance window to the plans that can have one"
+    )
     parser.add_argument("--case", help="run the plans of rare_cases.yaml whose name contains this, instead of seeds")
     parser.add_argument("--print-plan", action="store_true", help="only print the plans, for rare_cases.yaml")
     parser.add_argument("--excused", action="store_true", help="show the excused findings too")
@@ -79,6 +82,8 @@ def _select_plans(arguments):
     if arguments.case is not None:
         return {name: plan for name, plan in read_rare_cases().items() if arguments.case in name}
     plans = (draw_plan(seed, arguments.faults) for seed in arguments.seeds)
+    if arguments.windows:
+        plans = filter(None, map(draw_window, plans))
     named = {f"seed {plan.seed} {plan.setup} {' '.join(get_mix(plan.seed)[:2])}": plan for plan in plans}
     return {name: plan for name, plan in named.items() if set(arguments.only.split()) <= set(name.split())}
 

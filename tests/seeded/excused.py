@@ -14,6 +14,8 @@ import yaml
 COUNTED_SEEDS = range(75)
 SEEDS_IN_CI = (*range(25), 29)
 """One seed of each mix, and the first on the set-up "gossip-shared". ``make test-release`` runs the other seeds."""
+WINDOWS_IN_CI = (5, 6)
+"""The seeds that CI also runs with a maintenance window."""
 FILE = Path(__file__).with_name("excused.yaml")
 HEADER = """\
 # The excused findings of the first 75 seeds, by seed and excuse. `make snapshot-excused` writes this file.

@@ -235,6 +235,7 @@ class Plan:
     prepare: float = 0.0  # between the admission of a run and its last check
     spread: bool = False  # gossip's `distribution`
     interval: int = 30  # gossip's `interval`
+    maintenance: list[int] | None = None  # the first second and the end of a window for all jobs
 
     @property
     def election(self):

@@ -10,7 +10,7 @@ import pytest
 from tests.expiry import EXPIRIES
 from tests.seeded import excused
 from tests.seeded.actor import REPAIRS
-from tests.seeded.draw import MIXES, draw_plan
+from tests.seeded.draw import MIXES, draw_plan, draw_window
 from tests.seeded.draw.faults import KINDS, MANUAL
 from tests.seeded.edits import CALENDAR_EDITS, FLOW_EDITS, PLAIN_EDITS
 from tests.seeded.judges import JUDGES, Finding
@@ -34,7 +34,10 @@ def test_every_setup_event_and_edit_is_drawn():
 def test_every_plan_has_a_judge_of_its_own_and_every_judge_has_a_seed_in_ci():
     holding = [{judge.name for judge in JUDGES if judge.holds(plan)} for plan in draw_many()]
     assert all(names - {"daemons", "audit"} for names in holding)
-    assert {name for seed in excused.SEEDS_IN_CI for name in holding[seed]} == {judge.name for judge in JUDGES}
+    with_window = [draw_window(draw_plan(seed)) for seed in excused.WINDOWS_IN_CI]
+    in_ci = {judge.name for judge in JUDGES if all(map(judge.holds, with_window))}
+    in_ci.update(*(holding[seed] for seed in excused.SEEDS_IN_CI))
+    assert in_ci == {judge.name for judge in JUDGES}
 
 
 def test_a_printed_plan_is_read_back_unchanged():

@@ -4,8 +4,8 @@ import subprocess
 
 import pytest
 
-from tests.seeded.draw import draw_plan
-from tests.seeded.excused import COUNTED_SEEDS, SEEDS_IN_CI, check_findings, choose_seeds
+from tests.seeded.draw import draw_plan, draw_window
+from tests.seeded.excused import COUNTED_SEEDS, SEEDS_IN_CI, WINDOWS_IN_CI, check_findings, choose_seeds
 from tests.seeded.run import run_plan
 
 QUICK = range(5)
@@ -31,6 +31,20 @@ def mark(seed):
 @pytest.mark.parametrize("seed", [mark(seed) for seed in choose_seeds(COUNTED_SEEDS)])
 def test_no_judge_finds_anything(seed):
     check_findings(seed, run_plan(draw_plan(seed))[1])
+
+
+def list_with_window():
+    for seed in choose_seeds(COUNTED_SEEDS):
+        if draw_window(draw_plan(seed)) is not None:
+            is_for_release = seed in COUNTED_SEEDS and seed not in WINDOWS_IN_CI
+            yield pytest.param(seed, marks=[pytest.mark.release] if is_for_release else [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", list(list_with_window()))
+def test_no_judge_finds_anything_around_a_maintenance_window(seed):
+    findings = [str(each) for each in run_plan(draw_window(draw_plan(seed)))[1] if not each.excuse]
+    assert not findings, f"python -m tests.seeded --seeds {seed} --windows --verbose"
 
 
 @pytest.mark.slow

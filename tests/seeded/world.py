@@ -303,6 +303,9 @@ class World(Fleet):
         self.written, self.current, self.gate_fails, self._cues = {}, {}, [], {}
         if self.election and plan.window:
             self.sections["cluster"] = {"catchUp": {"window": plan.window}}
+        if plan.maintenance:
+            start, end = plan.maintenance
+            self.sections["maintenance"] = [{"name": "db", "schedule": {"at": format_time(start)}, "for": end - start}]
         if plan.last is not None:
             spans = {name: f"{format_time(each.start)} {format_time(each.stop)}" for name, each in CALENDARS.items()}
             self.sections["calendars"] = {name: {"ranges": [span]} for name, span in spans.items()}

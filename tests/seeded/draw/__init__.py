@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from tests.expiry import EXPIRIES
 from tests.seeded.draw import actions, faults, jobs
-from tests.seeded.plan import SETUPS, Plan
+from tests.seeded.plan import SECOND_NIGHT, SETUPS, Plan
 
 JOBS = {
     "frequent": jobs.draw_frequent,
@@ -80,6 +80,21 @@ def draw_plan(seed, kinds=None, mix=None):
     if plan.last is None:
         return plan
     return replace(plan, expiry=random.choice((*EXPIRIES, "undated")))
+
+
+def draw_window(plan):
+    """Return a seed's plan with a maintenance window, or None if it can have none. The rest of the plan is the same."""
+    if plan.setup not in ("single", "both", "no-claims") or plan.has_event("repair"):
+        return None
+    random = Random(f"window/{plan.seed}")
+    if plan.last is None:
+        start = random.randrange(5, 30)
+        return replace(plan, maintenance=[start, start + random.randrange(5, 30)])
+    if plan.jobs[0].extra != SECOND_NIGHT:
+        return None
+    # It begins before the first night, or among its retries, children and pooled runs.
+    start = random.choice((2, 2, plan.jobs[0].offset + random.randrange(1, 9)))
+    return replace(plan, maintenance=[start, random.randrange(140, 170)])
 
 
 def _draw_setup(random, setup, seed):

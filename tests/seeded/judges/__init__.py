@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from tests.seeded.excuses.flow import excuse_promise
-from tests.seeded.judges import audit, gossip, nights, orderly, outages, repairs
+from tests.seeded.judges import audit, gossip, nights, orderly, outages, repairs, windows
 from tests.seeded.judges.flow import order, pools, waits
 from tests.seeded.judges.promises import lateness, occurrences, operator, results, stores
 from tests.seeded.plan import TTL, WHOLE_HISTORY, WINDOW
@@ -44,11 +44,15 @@ class Judge:
 def _has_promises(plan):
     """Their bounds are those of the short lease. They need every row, and would take a repair for a second start."""
     is_short = (plan.ttl, plan.window, plan.history) == (TTL, WINDOW, WHOLE_HISTORY)
-    return is_short and plan.election != "gossip" and not plan.has_event("repair")
+    return is_short and plan.election != "gossip" and not plan.has_event("repair") and not plan.maintenance
 
 
 def _has_endless_graph(plan):
-    return plan.last is None and any(job.flow for job in plan.jobs)
+    return plan.last is None and any(job.flow for job in plan.jobs) and not plan.maintenance
+
+
+def _is_orderly(plan):
+    return orderly.holds(plan) and not plan.maintenance
 
 
 PROMISES = Judge(
@@ -93,11 +97,12 @@ PATIENT = (PROMISES, FLOW)
 OTHERS = (
     Judge("daemons", lambda _: True, (occurrences.judge_daemons,)),
     Judge("audit", lambda _: True, (audit.judge_account,)),
-    Judge("orderly", orderly.holds, (orderly.judge_work, orderly.judge_starts, audit.judge_standings)),
+    Judge("orderly", _is_orderly, (orderly.judge_work, orderly.judge_starts, audit.judge_standings)),
     Judge("nights", nights.holds, (nights.judge_nights, audit.judge_nights)),
     Judge("outages", outages.holds, (outages.judge_starts,)),
     Judge("gossip", lambda plan: plan.election == "gossip", (gossip.judge_losses, gossip.judge_rollout)),
     Judge("repairs", lambda plan: plan.has_event("repair"), (repairs.judge_repairs,)),
+    Judge("windows", lambda plan: plan.maintenance, (windows.judge_starts, windows.judge_rare_jobs)),
 )
 JUDGES = (*PATIENT, *OTHERS)
 

@@ -15,7 +15,11 @@ BY_OPERATOR = ("paused", "cancelled")
 
 
 def holds(plan):
-    """It needs rare jobs that keep their names and times."""
+    return has_rare_jobs(plan) and not plan.maintenance
+
+
+def has_rare_jobs(plan):
+    """Return True for rare jobs that keep their names and times."""
     is_rare = all(job.extra == SECOND_NIGHT for job in plan.jobs)
     return is_rare and all(each.edit in ("", "command") for each in plan.events)
 
@@ -24,7 +28,7 @@ def judge_nights(evidence):
     """The first night is judged only if at most one event has struck it."""
     plan = evidence.plan
     assert evidence.healed < SECOND - CALM, "the events of the plan last too long"
-    yield from _judge_second_night(evidence)
+    yield from judge_second_night(evidence)
     yield from _judge_overlap_skips(evidence)
     if len(plan.events) <= 1 and not plan.has_event(*AMNESIA):
         yield from _judge_children(evidence, get_first_night(plan))
@@ -55,7 +59,7 @@ def _list_machines(plan, job):
     return plan.machines if job.policy == "EveryNode" else (None,)
 
 
-def _judge_second_night(evidence):
+def judge_second_night(evidence):
     """Once all is calm again, the next occurrence of every job runs exactly once, unless its keys stop it."""
     for job in evidence.plan.jobs:
         for machine in _list_machines(evidence.plan, job):
