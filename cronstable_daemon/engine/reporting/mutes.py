@@ -12,7 +12,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.commands import Pause
 from cronstable.plugin.contract.host import Maintenance
 from cronstable_daemon.engine.gate.pauses import PauseTracker
-from cronstable_daemon.engine.reporting.rules.windows import OpenWindows, find_open_windows
+from cronstable_daemon.engine.reporting.open_windows import OpenWindows, find_open_windows
 
 
 class Mutes:
