@@ -211,9 +211,8 @@ def test_the_guide_takes_an_application_on_an_older_python_to_three_replicas(doc
     cronstable = "docker compose exec jobs cronstable"
     shell.run(*readme["Run it"], *guide["Start three replicas"])
     assert '[[1,"acme","billed"]]' in shell.run(*readme["Try it"])
+    assert "shipped 1 orders, on Python 3.11." in shell.run("docker compose logs jobs")
     assert "3 of 3 nodes up" in shell.run(f"{cronstable} status")
-    # The job has logged this to stderr.
-    assert "on Python 3.11." in shell.run(f"{cronstable} logs ship")
     shell.run(f"{cronstable} run prune --wait")
     assert shell.run("curl -fs http://127.0.0.1:8000/orders") == "[]\n"
 
@@ -233,7 +232,6 @@ def test_the_guide_takes_an_application_on_an_older_python_to_three_replicas(doc
     assert "the release has failed" in shell.run("docker build -t shop .", *guide["A rolling update"])
     assert set(docker.list_containers()) == after
 
-    # No command has started `ship` on the new replicas, so this run is a scheduled one.
     shell.run("until docker compose logs jobs | grep 'job ship: success'; do sleep 1; done")
 
 
