@@ -243,8 +243,9 @@ async def test_the_commands_and_the_metrics_show_the_window():
             f"next other {look_ahead}": "2027-01-15T08:02:00Z\n",
         }
         inside = {
-            "status": f"3 jobs, 2 paused, 2 muted\nthe maintenance window database pauses 2 jobs {end}\n",
-            "status nightly": f"in 2 min 30 s  maintenance window database {end}\n",
+            "status": f"2 waiting, 2 paused, 2 muted\nthe maintenance window database pauses 2 jobs {end}\n",
+            "status nightly": f"; maintenance window database {end}\n",
+            "status 'n*'": "in 2 min 30 s  postponed by a maintenance window",
             "why nightly": f"nightly is paused by the maintenance window database {end}.",
             "resume nightly": f"a maintenance window keeps nightly paused {end}; {edit}",
             "resume --all": f"keeps 2 jobs paused {end}",
