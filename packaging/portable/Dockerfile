@@ -10,7 +10,7 @@ RUN bash install-python
 ARG PLUGINS=all
 # Extras of the host, such as "sentry,otel".
 ARG EXTRAS=
-COPY pyproject.toml README.md packaging/list-packages packaging/portable/install-daemon ./
+COPY pyproject.toml README* packaging/list-packages packaging/portable/install-daemon ./
 COPY cronstable cronstable
 COPY cronstable_daemon cronstable_daemon
 COPY plugins plugins

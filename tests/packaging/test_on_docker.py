@@ -26,7 +26,7 @@ PATH = "ENV PATH=/usr/local/bin:/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin:/s
 POSTGRES = """#!/bin/sh -e
 if [ ! -e /data/db ]; then
   echo "$POSTGRES_PASSWORD" >/tmp/password
-  initdb -D /data/db -U "$POSTGRES_USER" --pwfile /tmp/password
+  initdb -D /data/db -E UTF8 -U "$POSTGRES_USER" --pwfile /tmp/password
   echo 'host all all all scram-sha-256' >>/data/db/pg_hba.conf
   echo "CREATE DATABASE $POSTGRES_USER" | postgres --single -D /data/db postgres
 fi
@@ -40,8 +40,8 @@ IMAGES = {
         ENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels""",
     "mambaorg/micromamba:2": """FROM python:3.15-slim
         COPY conda /conda
-        RUN ln -s /conda/micromamba /usr/local/bin/ \\
-         && echo 'mirrored_channels: {conda-forge: ["file:///conda/conda-forge"]}' >/root/.mambarc
+        RUN ln -s /conda/micromamba /usr/local/bin/ && mkdir /etc/conda \\
+         && echo 'mirrored_channels: {conda-forge: ["file:///conda/conda-forge"]}' >/etc/conda/.condarc
         USER nobody""",
     "python:3.11-slim": f"""FROM older\n{PATH}
         COPY older-wheels /wheels
