@@ -385,8 +385,9 @@ class CatchUp(RunObserver):
         """Skip the times past the starting deadline, or else an overtaken oldest one. Return True if any is skipped."""
         deadline = job.options.starting_deadline
         reason = self._find_overtaken_reason(job, times[0], now)
-        # A superseded time is no miss, however late it is.
-        if reason is not Reason.SUPERSEDED and deadline is not None and now - times[0] > deadline:
+        if reason is Reason.SUPERSEDED:
+            deadline = None  # Such a time is no miss, however late it is.
+        if deadline is not None and now - times[0] > deadline:
             self.drop(job, [at for at in times if now - at > deadline], Reason.STARTING_DEADLINE)
             return True
         if reason is not None:
