@@ -13,6 +13,8 @@
   prefer_leader_without_store: 2
   silent_when_judged: 1
   skipped_by_another_node: 5
+16:
+  admitted_in_time: 1
 20:
   prefer_leader_without_store: 3
 27:
