@@ -26,8 +26,9 @@ RELEASED = Path(__file__).parents[2] / "compatibility" / "release_3_0" / "strang
 ADDED = {
     *("word", "explanation", "explanation (hidden)", "short_explanation", "late_at", "late_text"),
     "cronstable_nodes_muted_until_timestamp_seconds",
+    "/schedule/next",
 }
-"""The fields and the metrics that strangers get on purpose, and did not get from 3.0."""
+"""The fields, metrics and routes that strangers get on purpose, and did not get from 3.0."""
 MONITORED = {
     "/cluster": """enabled backend node_name job_set_id cluster_size quorum elect_leader distribution conflict
         conflict_names size_conflict conflicting_sizes policy_conflict conflicting_policies candidates_truncated quorate
