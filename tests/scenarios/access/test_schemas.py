@@ -204,7 +204,9 @@ async def test_a_body_is_accepted_with_its_defaults_and_any_one_field():
                     del body["jobs"]
                     body["all"] = True
                 for value in list_values(key, fields[key]):
-                    answer = await call(body | {key: value})
+                    # Null leaves a field out, so the others must then be complete without it.
+                    sent = body | {key: value} if value is not None else {key: None} | needed
+                    answer = await call(sent)
                     assert answer.status != 400, (path, key, answer.text)
 
 
