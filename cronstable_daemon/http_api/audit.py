@@ -4,7 +4,8 @@ from typing import Annotated, NotRequired, TypedDict
 
 from cronstable_daemon.http_api.common import LimitedJson, OnlyTrue, TaggedJson, Time, ZonedJson, one_of
 from cronstable_daemon.http_api.runs import MissedJson, WordJson
-from cronstable_daemon.http_api.strangers import IncidentText, Public, SeriesText
+from cronstable_daemon.http_api.stand_ins import IncidentText, SeriesText
+from cronstable_daemon.http_api.strangers import Public
 
 StandingName = Annotated[str, one_of("done", "left_out", "open", "unknown", "not_done")]
 _Period = TypedDict("_Period", {"from": Public[Time], "to": Public[Time]})

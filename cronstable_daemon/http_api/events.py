@@ -6,7 +6,8 @@ from typing import NotRequired, TypedDict
 from cronstable_daemon.http_api.common import OnlyTrue, Time
 from cronstable_daemon.http_api.logs import LineTextJson
 from cronstable_daemon.http_api.runs import DecisionJson, RowKeyJson, RunKeyJson, RunResultJson
-from cronstable_daemon.http_api.strangers import Public, ReloadError
+from cronstable_daemon.http_api.stand_ins import ReloadError
+from cronstable_daemon.http_api.strangers import Public
 
 _Lines = TypedDict("_Lines", {"from": int, "to": int})
 

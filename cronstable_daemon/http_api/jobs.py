@@ -23,7 +23,8 @@ from cronstable_daemon.http_api.runs import (
     OutcomeName,
     RunJson,
 )
-from cronstable_daemon.http_api.strangers import FailReason, Hidden, Public
+from cronstable_daemon.http_api.stand_ins import FailReason, Hidden
+from cronstable_daemon.http_api.strangers import Public
 
 HealthName = Literal["ok", "running", "retrying", "failing", "missed", "undone", "blocked", "stuck"]
 _State = Annotated[str, Meta(description="The word that `cronstable status` shows. A release may add words.")]

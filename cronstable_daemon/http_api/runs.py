@@ -13,7 +13,8 @@ from cronstable_daemon.http_api.common import (
     ZonedJson,
     one_of,
 )
-from cronstable_daemon.http_api.strangers import KNOWN_FACTS, FailReason, FailureText, Public, ShortFailureText
+from cronstable_daemon.http_api.stand_ins import KNOWN_FACTS, FailReason, FailureText, ShortFailureText
+from cronstable_daemon.http_api.strangers import Public
 
 OutcomeName = Annotated[str, one_of("success", "failure", "cancelled", "unknown", "skipped")]
 

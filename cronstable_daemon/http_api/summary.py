@@ -5,7 +5,8 @@ from typing import Annotated, NewType, NotRequired, TypedDict
 from msgspec import Meta
 
 from cronstable_daemon.http_api.common import OnlyTrue, RunsSource, Time, one_of
-from cronstable_daemon.http_api.strangers import ConditionMessage, Hidden, Public, ReloadError
+from cronstable_daemon.http_api.stand_ins import ConditionMessage, Hidden, ReloadError
+from cronstable_daemon.http_api.strangers import Public
 
 
 class UndeliveredReportJson(TypedDict):

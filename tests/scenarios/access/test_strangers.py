@@ -15,7 +15,8 @@ from cronstable_daemon.builtin.web.server.route_rights import STATE_PATHS
 from cronstable_daemon.http_api.cluster import ClusterJson
 from cronstable_daemon.http_api.jobs import JobJson, StatusJson
 from cronstable_daemon.http_api.runs import DecisionJson, RunJson
-from cronstable_daemon.http_api.strangers import HIDDEN, Public
+from cronstable_daemon.http_api.stand_ins import HIDDEN
+from cronstable_daemon.http_api.strangers import Public
 from cronstable_daemon.http_api.summary import ConditionJson
 from cronstable_daemon.http_api.trends import ActivityJson
 from tests.daemons import virtual
