@@ -25,7 +25,8 @@ def in_the_checkout(repo, monkeypatch):
         ("cronstable_daemon/engine/missed/README.md", "architecture/test_docs.py architecture/test_links.py"),
         (
             "cronstable/api.py",
-            "architecture/test_public_surface.py architecture/test_released_surfaces.py scenarios/stories/test_locks.py",
+            "architecture/test_public_surface.py architecture/test_released_surfaces.py "
+            "scenarios/stories/test_locks.py",
         ),
         ("packaging/ansible/deploy.yml", "packaging/test_role.py"),
         ("packaging/ansible/roles/cronstable/module_utils/cronstable_role/plan.py", "packaging/test_role.py"),

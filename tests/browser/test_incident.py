@@ -58,8 +58,8 @@ def troubled(daemons, tmp_path_factory):
 
 def test_urgent_jobs_come_first_with_their_reasons_in_words(troubled, open_page):
     page = open_page(troubled.url)
-    words = ["could not start", "exit 3", "timed out after 0.1 s", "wrote to stderr", "usually", "no success within 1 s"]
-    expect(page.locator(".rows .c-last")).to_contain_text([*words, "ok in"])
+    words = ["could not start", "exit 3", "timed out after 0.1 s", "wrote to stderr", "usually"]
+    expect(page.locator(".rows .c-last")).to_contain_text([*words, "no success within 1 s", "ok in"])
     expect(row(page, "c-slow").locator(".tag")).to_have_text("slow")
     expect(row(page, "b-late").locator(".chip, .tag")).to_have_text(["ok", "late"])
     assert 'cronstable_job_slow{job_name="c-slow"} 1.0' in page.request.get(f"{troubled.url}metrics").text()

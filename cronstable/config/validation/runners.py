@@ -6,8 +6,8 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.config.job_options import OptionsBuilder
-from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.merge import list_environment
+from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.problems import LookupProblem, classify_read_error
 from cronstable.config.schema import fill_defaults
 from cronstable.config.shell_text import hint_at_home
