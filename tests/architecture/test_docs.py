@@ -118,9 +118,9 @@ def test_the_application_guide_shows_the_files_of_its_example(render: Callable[[
     assert text == render(text), "run: make docs"
     (lines,) = re.findall(r"```dockerfile\n(.*?)```", text, re.DOTALL)
     assert lines in (example / "Dockerfile").read_text(encoding="utf-8")
-    (service,) = re.findall(r"^    services:\n((?:    .*\n)+)", text, re.MULTILINE)
+    (service,) = re.findall(r"```yml\n(.*?)```", text, re.DOTALL)  # A `yaml` block would be checked as our own.
     compose = (example / "compose.yaml").read_text(encoding="utf-8").splitlines()
-    assert [line for line in service.splitlines() if line[4:] not in compose] == []
+    assert [line for line in service.splitlines() if line not in compose] == []
 
 
 def test_the_gossip_availability_table_is_current(render: Callable[[str], str]) -> None:

@@ -11,7 +11,7 @@ from cronstable_daemon.cli.init import write_starter
 from tests.daemons import get_plugins
 
 EXAMPLES = Path(__file__).parents[2] / "example"
-OTHER_FORMATS = ("kubernetes", "monitoring")
+OTHER_FORMATS = ("application", "kubernetes", "monitoring")
 FILES = [path for path in EXAMPLES.glob("*/*.yaml") if path.parent.name not in OTHER_FORMATS]
 
 

@@ -38,6 +38,14 @@ TESTED = {
     "kubernetes.md": {"Install", "See a run", "Changing jobs", "Token"},  # test_chart.py, test_on_kubernetes.py
     "production.md": set(read_blocks("docs/install/production.md")),  # test_production.py checks that it runs them all
     "by-hand.md": set(read_blocks("docs/install/by-hand.md")),  # and these
+    # test_on_docker.py
+    "with-your-application.md": {
+        "Add cronstable to the image",
+        "Start three replicas",
+        "Check each change in CI",
+        "A rolling update",
+        "One job for each customer",
+    },
     "gossip.md": set(read_blocks("docs/install/gossip.md")),  # so does test_gossip_cluster.py
 }
 UNTESTED = {

@@ -58,7 +58,8 @@ startingDeadlineSeconds statsd.host statsd.port statsd.prefix streamPrefix succe
 workingDirectory
 """
 HIDDEN: Final = """
-celery.broker.value celery.resultBackend.value celery.tls.key docker.tls.key environment http.body http.headers.*
+celery.broker.value celery.resultBackend.value celery.tls.key docker.tls.key environment environment.*
+environment.*.fromEnvVar environment.*.fromFile environment.*.value http.body http.headers.*
 http.headers.*.value http.secrets.*.value http.tls.key http.url http.url.value kubernetesJob.env kubernetesJob.env.*
 kubernetesJob.env.*.value monitor.url.value report.apprise.url.value report.mail.body report.mail.password.value
 report.mailto.body report.mailto.password.value
