@@ -25,7 +25,7 @@ services:
     restart: unless-stopped
     environment:
       DATABASE_URL: postgresql://shop:example@db/shop?sslmode=prefer
-      BILLING: ${BILLING:-true}
+      BILLING:  # from the shell, and without a default
       STATE_DIRECTORY: /var/lib/cronstable
       CRONSTABLE_SHUTDOWN_GRACE: 3500
     stop_grace_period: 1h

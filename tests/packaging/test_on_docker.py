@@ -229,7 +229,10 @@ def test_the_guide_takes_an_application_on_an_older_python_to_three_replicas(doc
     shell.run(f"{cronstable} run invoice-initech --wait")
 
     (tmp_path / APPLICATION / "cronstable.d/typo.yaml").write_text("jobs: [{name: a, command: a, schedule: never}]")
-    assert "the release has failed" in shell.run("docker build -t shop .", *guide["A rolling update"])
+    (update,) = guide["A rolling update"]
+    printed = shell.run("docker build -t shop .", f"( {update} ) 2>&1 || echo the release has failed")
+    assert "typo.yaml" in printed
+    assert "the release has failed" in printed
     assert set(docker.list_containers()) == after
 
     shell.run("until docker compose logs jobs | grep 'job ship: success'; do sleep 1; done")

@@ -138,6 +138,7 @@ def diff_command(context: click.Context, paths: tuple[str, ...], as_json: bool, 
     another date from a new time zone. In a cluster, it names each @reboot job that would run again.
 
     With OLD, no node is asked, so the first three warnings are missing. Unset variables are compared by their names.
+    Set those that decide when a job is due, as in its schedule or time zone.
 
     \b
     cronstable diff ./cronstable.yaml --url http://node-a:8080
