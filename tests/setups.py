@@ -119,6 +119,17 @@ class Guide(SetUp):
         return self.state_server.contents
 
 
+class MachineOnDatabase(Guide):
+    """One daemon without an election, so that its jobs also run while the database is down."""
+
+    machines = "a"
+    _find_leader = OneMachine._find_leader
+
+    def __init__(self, **keys):
+        super().__init__(**keys)
+        self.election = None
+
+
 class EtcdNode(ClientNode):
     async def request(self, method, url, **keys):
         if not url.startswith(EtcdServer.URL):

@@ -7,8 +7,7 @@ import pytest
 from cronstable.api import Done, Pause, RerunOccurrence, StartRun
 from tests.audits import take_account
 from tests.daemons import DUE, REPORT, virtual
-from tests.scenarios.week.story import MachineOnDatabase
-from tests.setups import Containers, Etcd, Guide, OneMachine, Split
+from tests.setups import Containers, Etcd, Guide, MachineOnDatabase, OneMachine, Split
 from tests.terminal import type_in
 
 START, END = 20, 120

@@ -19,7 +19,7 @@ from cronstable_daemon.features.cron_lines import watch
 from cronstable_daemon.system_cron.duplicates import Duplicate
 from tests.daemons import DUE
 from tests.scenarios.paging_site import add_pager
-from tests.setups import Guide, OneMachine
+from tests.setups import Guide, MachineOnDatabase, OneMachine
 
 BEGIN, EVENT, AFTER, END = -90, 70, 150, 310
 KILL_TIMEOUT = 30
@@ -39,17 +39,6 @@ class Fact:
 
 class Pair(Guide):
     machines = "ab"
-
-
-class MachineOnDatabase(Guide):
-    """One daemon without an election, so that its jobs also run while the database is down."""
-
-    machines = "a"
-    _find_leader = OneMachine._find_leader
-
-    def __init__(self, **keys):
-        super().__init__(**keys)
-        self.election = None
 
 
 def at(*seconds):
