@@ -22,6 +22,7 @@ class Window(Struct, frozen=True):
 
     ``pauses`` is false if it only mutes. ``covers_all``: it has ``jobs: ["*"]``. ``source``: its ``file:line``.
     ``digest`` identifies when it begins and which jobs it covers.
+    ``is_removed``: the files no longer have it, and it only stands for a time in which the jobs were held.
     """
 
     name: str
@@ -31,6 +32,7 @@ class Window(Struct, frozen=True):
     covers_all: bool = False
     source: str = ""
     digest: str = ""
+    is_removed: bool = False
 
     def find_start(self, at: EpochSeconds) -> EpochSeconds | None:
         """Return the latest beginning that covers the time ``at``, or None."""
@@ -74,14 +76,19 @@ class WindowSet:
         return bool(self.members)
 
     @cached_property
+    def written(self) -> tuple[Window, ...]:
+        """The windows that the files have now."""
+        return tuple(window for window in self.members if not window.is_removed)
+
+    @cached_property
     def pausing(self) -> WindowSet:
         """The windows in which nothing starts."""
         return WindowSet(window for window in self.members if window.pauses)
 
     @cached_property
     def muting(self) -> WindowSet:
-        """All windows, each for as long as it mutes."""
-        return WindowSet(replace(window, length=window.length + MUTE_TAIL) for window in self.members)
+        """The windows of the files, each for as long as it mutes."""
+        return WindowSet(replace(window, length=window.length + MUTE_TAIL) for window in self.written)
 
     def find_span(self, at: float) -> Span | None:
         """Return the span that covers the wall time ``at``, or None. Windows that overlap or adjoin are one span."""

@@ -16,6 +16,7 @@ from cronstable.plugin.contract.host import ReloadHealth
 from cronstable.plugin.contract.system import Threads
 from cronstable.plugin.descriptors import Section
 from cronstable_daemon.lifecycle import reload_rules as rules
+from cronstable_daemon.lifecycle.past_windows import keep_past_windows
 from cronstable_daemon.loading.watch import FileSnapshot, take_snapshot
 
 LOAD_DEADLINE: Seconds = 120.0
@@ -232,6 +233,7 @@ class Reloader:
     def _accept(self, result: LoadResult, config: Config) -> LoadResult:
         now = self._clock.now()
         jobs, switch_times = rules.keep_old_zones(self._config.jobs, config.jobs, int(now.wall))
+        jobs = keep_past_windows(self._config.jobs, jobs, int(now.wall))
         self._config = replace(config, jobs=jobs)
         result.on_applied()
         self._watched = result.watched

@@ -321,17 +321,24 @@ async def test_removing_the_window_starts_what_it_has_postponed(setup, how):
 
 
 @pytest.mark.parametrize("setup", [OnDatabase, Pair])
+@pytest.mark.parametrize("has_rebooted", [False, True])
 @virtual
-async def test_a_window_that_ends_early_while_the_store_is_down_loses_nothing(setup):
-    async with setup(job("a", 30), maintenance=window(end=3600)).running() as site:
+async def test_a_window_that_is_removed_while_the_store_is_down_loses_nothing(setup, has_rebooted):
+    end = 600  # beyond the catch-up window
+    async with setup(job("a", 30), job("b", 40, 500, 550), maintenance=window(end=3600)).running() as site:
         await site.start_all()
         await site.wait_until(START + 2)
         set_store(site, is_down=True)
-        await site.wait_until(END)
+        await site.wait_until(70)
+        for node in site.running_nodes if has_rebooted else ():
+            node.kill()
+            await site.restart(node)
+        await site.wait_until(end)
+        await edit_windows(site, [])
         await edit_windows(site, [])
         set_store(site, is_down=False)
-        await site.wait_until(LATER)
-    assert list_starts(site) == {"a": [30]}
+        await site.wait_until(end + 50)
+    assert list_starts(site) == {"a": [30], "b": [550]}
 
 
 @pytest.mark.parametrize("setup", [OnDatabase, Pair])

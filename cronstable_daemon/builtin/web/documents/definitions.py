@@ -29,7 +29,7 @@ def describe_windows(jobs: Iterable[Job]) -> dict[str, WindowDefinitionJson]:
     """Return each window that covers one of the jobs, by its name."""
     windows: dict[str, WindowDefinitionJson] = {}
     for job in jobs:
-        for window in job.windows.members:
+        for window in job.windows.written:
             if window.name not in windows:
                 times = {"schedule": window.schedule.text, "timezone": get_zone_name(window.schedule)}
                 windows[window.name] = {"keys": {**times, "for": window.length, "pause": window.pauses}, "jobs": []}
