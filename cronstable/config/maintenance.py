@@ -1,6 +1,7 @@
 """Loads the ``maintenance`` sections of all files, and gives each job its windows."""
 
 import re
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, tzinfo
@@ -144,10 +145,26 @@ class WindowCollector(Struct):
         if defaults.get("utc") is False:
             return find_local_zone(self.environ)
         if not zones:
-            return UTC
+            return self._find_covered_zone(item)
         message = f"the jobs of this file have several time zones: {', '.join(sorted(zones))}"
         self.report(item, Problem((), message, hint=_WRITE_ZONE))
         return None
+
+    def _find_covered_zone(self, item: WrittenWindow) -> tzinfo:
+        """Return the commonest zone of the covered jobs, for a window in a file of its own.
+
+        Several zones are no error, because another team's new job must not take the window away.
+        """
+        jobs = self.job_set.by_name
+        schedules = [jobs[name].schedule for name in sorted(item.covered) if name in jobs]
+        counts = Counter(str(each.zone) for each in schedules if each.timed)
+        if not counts:
+            return UTC
+        [(name, _)] = counts.most_common(1)
+        if len(counts) > 1:
+            message = f"its jobs have several time zones, so the window has the commonest one, {name}"
+            self.report(item, Problem((), message, Severity.ADVISORY, hint=_WRITE_ZONE))
+        return next(each.zone for each in schedules if str(each.zone) == name)
 
     def _read_schedule(self, name: str, item: WrittenWindow, zone: tzinfo) -> Schedule | None:
         try:

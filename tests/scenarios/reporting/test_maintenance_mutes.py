@@ -251,7 +251,8 @@ async def test_the_commands_and_the_metrics_show_the_window():
             "resume --all": f"keeps 2 jobs paused {end}",
             "unmute 'n*'": f"keeps nightly muted until 2027-01-15 08:15 UTC; {edit}",
             "unmute other": "other was not muted",
-            "run nightly": f"warning: nightly is in the maintenance window database {end}",
+            "run nightly": f"warning: nightly is in the maintenance window database {end}; it starts anyway, and "
+            "its alerts are muted; it does not replace the run that waits for the end",
         }
         after = {"status nightly": "muted until 2027-01-15 08:15 UTC: maintenance window database"}
         [time] = json.loads(await fetch(node, "/schedule/preview?job=nightly&count=1"))["next"]

@@ -63,6 +63,14 @@ def test_the_time_zone_is_that_of_the_files_jobs(tmp_path, keys, file, zone):
     assert str(window.schedule.zone) == zone
 
 
+@pytest.mark.parametrize(("others", "advisories"), [([], 0), ([job("a", timezone="UTC")], 1)])
+def test_a_window_in_its_own_file_has_the_zone_of_its_jobs(tmp_path, others, advisories):
+    jobs = {"defaults": {"timezone": "Asia/Tokyo"}, "jobs": [*others, job("b"), job("c")]}
+    result = load_files(tmp_path, a={"maintenance": [WINDOW | {"jobs": ["*"]}]}, b=jobs)
+    assert [str(window.schedule.zone) for window in result.config.windows] == ["Asia/Tokyo"]
+    assert sum("several time zones" in each.message for each in result.findings) == advisories
+
+
 HALVES = [WINDOW | {"name": name, "schedule": f"0 {hour} * * *", "for": "12h"} for name, hour in (("a", 0), ("b", 12))]
 FINDINGS = {
     "no length": ([{"name": "db", "schedule": "@daily"}], {}, "error", "for"),

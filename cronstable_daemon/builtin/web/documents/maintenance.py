@@ -82,10 +82,13 @@ def warn_of_start(snapshot: HostSnapshot, job: str) -> str | None:
     if not is_paused_by_window(snapshot, job):
         return None
     window = snapshot.maintenance[job]
-    return (
+    warning = (
         f"{job} is in the maintenance window {window.window} until {_format_end(window.until)}; "
         "it starts anyway, and its alerts are muted"
     )
+    if snapshot.waiting.get(job):
+        return f"{warning}; it does not replace the run that waits for the end"
+    return warning
 
 
 def explain_kept_pauses(snapshot: HostSnapshot, jobs: Iterable[str]) -> str | None:
