@@ -19,7 +19,7 @@ HEADER = "# Each source file, and test files that run its lines. `make test-map`
 SOURCES = ("cronstable/", "cronstable_daemon/", "plugins/")
 MAX_COVERING = 6
 """The number of test files that may be chosen to run all lines of a source file. It keeps ``make quick`` quick."""
-CLOSEST = 2
+CLOSEST = 4
 """The number of test files that are chosen for their rare lines, whatever they cost."""
 START_SECONDS = 5
 """What a test file costs beside its tests. Without it, many small files would win against one that runs more."""

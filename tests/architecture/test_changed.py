@@ -44,7 +44,8 @@ def test_the_map_names_only_files_that_exist(repo):
     assert missing == set(), "rename them in tests/covering.txt, or run `make test-map`"
 
 
-def test_rare_lines_choose_a_costly_test_and_common_lines_the_cheapest():
+def test_rare_lines_choose_a_costly_test_and_common_lines_the_cheapest(monkeypatch):
+    monkeypatch.setattr(covering, "CLOSEST", 2)
     lines = {"rare": {1, 2}, "rarer": {3, 4, 5}, "cheap": {6}, "costly": {6}, "unit/test_a.py": {2}}
     seconds = dict.fromkeys(lines, 100) | {"cheap": 1}
     assert covering.choose_tests("engine/a.py", lines, seconds) == ["cheap", "rare", "rarer", "unit/test_a.py"]
