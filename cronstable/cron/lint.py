@@ -162,7 +162,8 @@ def _check_nth_weekday(schedule: Lintable) -> Iterator[Remark]:
     written = _get_written(schedule)
     message = f"both day columns are restricted, either one is enough: {describe_days(dom, dow, both=False)}"
     starts = days[::7]
-    are_weeks = days == [start + n for start in starts for n in range(7)] and _WEEKS.keys() >= set(starts)
+    whole_weeks = [start + n for start in starts for n in range(7)]
+    are_weeks = days == whole_weeks and _WEEKS.keys() >= set(starts)
     if are_weeks and len(weekdays) == 1:
         column = ",".join(_WEEKS[start].format(WEEKDAYS[weekdays[0]][:3].lower()) for start in starts)
         meant = format_line([*written[:3], "*", written[4], column, written[6]])

@@ -20,7 +20,7 @@ class IfWrong(Struct, frozen=True):
 
 
 def must_be(expected: str) -> IfWrong:
-    """Return the annotation of a field whose refusal needs no code of its own."""
+    """Annotate a field so that a wrong value is refused with "NAME must be ``expected``"."""
     return IfWrong(partial(refuse_field, expected=expected))
 
 

@@ -40,8 +40,8 @@ class PostponedTimes:
 
     Beside each backlog, the claim log or the checkpoint stores a *mark*. The times up to it count as postponed.
     The log has one mark for all jobs, so it also covers an older catch-up that is still going on.
-    A time that has not reached the backlog is only remembered in memory. So it counts as missed if the store is away,
-    its window is removed, and then the daemon restarts.
+    A time that has not reached the backlog is known only by its window, whose past a reload keeps in memory. So it
+    counts as missed if the store is away, its window is removed, and then the daemon restarts.
     """
 
     _claims: ClaimLogClient
@@ -50,21 +50,12 @@ class PostponedTimes:
     _restart_window: RestartWindow
 
     def __attrs_post_init__(self) -> None:
-        self._noted: dict[str, TimeRange] = {}  # by job: its latest consecutive times in a window
         self._shown_for: tuple[object, object, int] = (None, None, 0)  # what `_shown` was made from
         self._shown: _Waits = {}
-
-    def note(self, job: Job, at: EpochSeconds) -> None:
-        """Remember that an occurrence has fallen due in a window."""
-        last = self._noted.get(job.name)
-        after = last.after if last and job.schedule.next_after(last.until) == at else at - 1
-        self._noted[job.name] = TimeRange(after, at)
 
     def select(self, job: Job, gaps: Sequence[TimeRange]) -> list[TimeRange]:
         """Return the parts of ``gaps`` that hold a postponed occurrence."""
         times = list_window_times(job.windows.pausing, gaps)
-        if (noted := self._noted.get(job.name)) is not None:
-            times.append(noted)
         return [each for each in intersect(gaps, times) if has_occurrence(job.schedule, each)] if times else []
 
     def mark(self, job: Job, at: EpochSeconds) -> None:

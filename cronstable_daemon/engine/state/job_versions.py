@@ -99,7 +99,7 @@ class JobVersions:
         self._watchers += watchers
 
     def watch_dates(self, watcher: Callable[[ReplacedDates], None]) -> None:
-        """Have this function called when this node puts other coming dates of a calendar into force."""
+        """Have this function called when this node applies a change to a calendar's future dates."""
         self._date_watchers.append(watcher)
 
     def load(self) -> None:

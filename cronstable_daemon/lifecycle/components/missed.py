@@ -178,7 +178,6 @@ def build_downtime(parts: Components) -> None:
         woken=woken,
     )
     parts.late_gap_collector = LateGapCollector(
-        postponed=parts.postponed_times,
         gaps=parts.undecided_gaps,
         state=parts.state_client,
         scopes=parts.job_scopes,

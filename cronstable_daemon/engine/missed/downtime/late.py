@@ -15,7 +15,6 @@ from cronstable_daemon.engine.missed.catch_up import CatchUp
 from cronstable_daemon.engine.missed.checkpoints import CheckpointStore
 from cronstable_daemon.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
-from cronstable_daemon.engine.missed.postponed import PostponedTimes
 from cronstable_daemon.engine.occurrences.due import DueQueue, Missed
 from cronstable_daemon.engine.occurrences.ranges import TimeRange, has_occurrence
 from cronstable_daemon.engine.scope import JobScopes, StreamChoice
@@ -35,7 +34,6 @@ class LateGapCollector:
     _snapshots: JobSetSnapshots
     _checkpoints: CheckpointStore
     _catch_up: CatchUp
-    _postponed: PostponedTimes
     _woken: Wakeup
 
     def add_late(self, missed: Missed) -> None:
@@ -49,7 +47,6 @@ class LateGapCollector:
 
     def postpone(self, job: Job, at: EpochSeconds) -> None:
         """Take an occurrence that falls into a maintenance window. With a claim log, the sweep finds it by itself."""
-        self._postponed.note(job, at)
         if not self._claims.needs_claim(job):
             self.add_late(Missed(job, at, at))
 
