@@ -1,4 +1,4 @@
-"""Starts a program with ``posix_spawn`` where possible, and otherwise with ``subprocess.Popen``.
+"""Starts a program with the C library's ``posix_spawn``. The one fallback is ``subprocess.Popen``.
 
 Both use vfork and report exec errors. Avoiding Popen saves a fifth of the daemon's CPU time per run.
 """
@@ -12,56 +12,118 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 
+from msgspec import Struct
+
+from cronstable.process.libc import CStrings, Libc, load_libc, make_c_strings
+
 _SIGNALS = frozenset(signal.valid_signals()) - {signal.SIGKILL, signal.SIGSTOP}
-_CAN_SPAWN = sys.platform == "linux" and hasattr(os, "posix_spawn")
-_UNSUPPORTED = frozenset({errno.EINVAL, errno.ENOSYS, errno.EPERM})
-"""The errors of ``posix_spawn`` if the C library, the kernel or a seccomp filter refuses one of its steps."""
-_has_setsid = True
-"""False once ``posix_spawn`` has refused it. Each try converts the whole environment before it fails."""
+
+
+class _Encoded(Struct, frozen=True):
+    """A launch as the C library takes it. ``paths`` are the places where its program may be, in order."""
+
+    libc: Libc
+    paths: tuple[bytes, ...]
+    argv: CStrings
+    env: CStrings
+    cwd: bytes | None
+
+
+class Launch(Struct, frozen=True):
+    """What ``start_process`` executes. ``encoded`` is None if only Popen can start it or explain its fault."""
+
+    argv: Sequence[str]
+    env: Mapping[str, str]
+    cwd: str | None
+    encoded: _Encoded | None
+
+    def __repr__(self) -> str:
+        return f"<launch of {self.argv[0]!r}>"  # The rest can hold secrets.
+
+
+def prepare_launch(argv: Sequence[str], env: Mapping[str, str], cwd: str | None = None) -> Launch:
+    """Encode a command. This touches no file and leaves all errors to the start, so it can be done ahead of time."""
+    encoded = None
+    if (libc := load_libc()) is not None:
+        with suppress(ValueError):
+            encoded = _encode(libc, argv, env, cwd)
+    return Launch(argv, env, cwd, encoded)
+
+
+def _encode(libc: Libc, argv: Sequence[str], env: Mapping[str, str], cwd: str | None) -> _Encoded:
+    if "=" in "".join(env):
+        raise ValueError("illegal environment variable name")
+    words = _encode_texts(argv)
+    variables = _encode_texts(list(map("=".join, env.items())))
+    directory = None if cwd is None else _encode_texts([cwd])[0]
+    paths = (words[0],) if b"/" in words[0] else _list_places(words[0], env)
+    return _Encoded(libc, paths, make_c_strings(words), make_c_strings(variables), directory)
+
+
+def _encode_texts(texts: Sequence[str]) -> list[bytes]:
+    if not texts:
+        return []
+    encoded = os.fsencode("\0".join(texts)).split(b"\0")
+    if len(encoded) != len(texts):
+        raise ValueError("embedded null byte")  # C would cut the text there.
+    return encoded
+
+
+def _list_places(program: bytes, env: Mapping[str, str]) -> tuple[bytes, ...]:
+    """Return the paths of a program by the ``PATH`` of ``env``. ``posix_spawnp`` would search the daemon's own."""
+    folders = os.fsencode(env.get("PATH", os.defpath)).split(b":")
+    return tuple((folder or b".") + b"/" + program for folder in folders)
 
 
 def start_process(
-    argv: Sequence[str],
+    launch: Launch,
     *,
-    env: Mapping[str, str],
-    cwd: str | None = None,
     stdin: int | None = None,
     stdout: int | None = None,
     stderr: int | None = None,
     keep: Sequence[int] = (),
 ) -> int:
-    """Start ``argv`` in a new session and return its pid. The caller must reap it.
+    """Start a command in a new session and return its pid. The caller must reap it.
 
     The child has default signal dispositions and no blocked signals. It inherits the descriptors in ``keep``. Unless
     others are given, it has an empty stdin, and the daemon's stdout and stderr.
     Raise OSError, ValueError or SubprocessError.
     """
-    global _has_setsid
-    if _CAN_SPAWN and _has_setsid and cwd is None and not keep and "/" in argv[0]:
-        actions: list[tuple[object, ...]] = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
-        actions += [
-            (os.POSIX_SPAWN_DUP2, fd, target) for target, fd in enumerate((stdin, stdout, stderr)) if fd is not None
-        ]
-        try:
-            return os.posix_spawn(
-                argv[0], tuple(argv), env, file_actions=actions, setsid=True, setsigdef=_SIGNALS, setsigmask=()
-            )
-        except NotImplementedError:
-            _has_setsid = False  # This Python was built against glibc before 2.26, as conda-forge's is.
-        except OSError as error:
-            if error.errno not in _UNSUPPORTED:
-                raise
+    streams = {target: fd for target, fd in enumerate((stdin, stdout, stderr)) if fd is not None}
+    # `posix_spawn` could overwrite a standard descriptor before it has copied it.
+    is_plain = not keep and all(fd > 2 for fd in streams.values())
+    if launch.encoded is not None and is_plain:
+        # After an error, nothing has run. Popen then does without the refused step, goes on in PATH, or fails too.
+        # Only its error tells the directory from the program.
+        with suppress(OSError):
+            return _spawn(launch.encoded, streams)
+    return _popen(launch, streams, keep)
+
+
+def _spawn(encoded: _Encoded, streams: Mapping[int, int]) -> int:
+    return encoded.libc.spawn(_find_program(encoded), encoded.argv, encoded.env, encoded.cwd, streams)
+
+
+def _find_program(encoded: _Encoded) -> bytes:
+    """Return the first of the paths that exists, or else the last."""
+    for path in encoded.paths[:-1]:
+        if os.path.exists(path if encoded.cwd is None else os.path.join(encoded.cwd, path)):
+            return path
+    return encoded.paths[-1]
+
+
+def _popen(launch: Launch, streams: Mapping[int, int], keep: Sequence[int]) -> int:
     # The exec closes the daemon's descriptors, as after `posix_spawn`. Without `close_range`, Popen would look each one
     # up in /proc first. The hundred sockets of `InstanceLock` then make a start take 50 % longer.
-    must_close = bool(keep) or not _CAN_SPAWN
+    must_close = bool(keep) or sys.platform != "linux"
     with _reset_signals_on_exec():
         popen = subprocess.Popen(
-            argv,
-            stdin=subprocess.DEVNULL if stdin is None else stdin,
-            stdout=stdout,
-            stderr=stderr,
-            env=env,
-            cwd=cwd,
+            launch.argv,
+            stdin=streams.get(0, subprocess.DEVNULL),
+            stdout=streams.get(1),
+            stderr=streams.get(2),
+            env=launch.env,
+            cwd=launch.cwd,
             close_fds=must_close,
             pass_fds=keep,
             start_new_session=True,
@@ -74,7 +136,7 @@ def start_process(
 def probe_process_start() -> str | None:
     """Start an empty shell command. Return the error if no process can be created, and otherwise None."""
     try:
-        os.waitpid(start_process(("/bin/sh", "-c", ""), env={}), 0)
+        os.waitpid(start_process(prepare_launch(("/bin/sh", "-c", ""), {})), 0)
     except Exception as error:  # noqa: BLE001 - every job would meet the same error
         # A missing or forbidden shell says nothing about other programs.
         if getattr(error, "errno", None) not in (errno.ENOENT, errno.EACCES):

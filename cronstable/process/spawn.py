@@ -12,7 +12,6 @@ import select
 import signal
 import socket
 import sys
-import threading
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -24,9 +23,10 @@ from msgspec import Struct
 from cronstable.process import setpriv
 from cronstable.process.drain import PipeDrain, has_writer, poll_pipe
 from cronstable.process.exec_paths import ExecPaths
+from cronstable.process.libc import open_pidfd
 from cronstable.process.os_text import to_os_text
 from cronstable.process.plan_file import HELPER, PlanFile
-from cronstable.process.posix_spawn import start_process
+from cronstable.process.posix_spawn import prepare_launch, start_process
 from cronstable.process.process_scan import ProcessScanner, make_pipe_mark, make_run_mark
 from cronstable.process.process_tree import ProcessTree, SessionTree
 from cronstable.process.user import ProcessUser
@@ -37,8 +37,9 @@ READ_BYTES = 256 * 1024
 """Bytes per read. This is large enough to make the cost of system calls negligible."""
 MAX_DRAIN_BYTES = 2 * 1024 * 1024
 """The most bytes read from a stream after ``end_output``. This empties a pipe but cuts off an endless writer."""
-POLL_INTERVAL = 0.05
-"""Seconds between checks for the exit of a process that has neither a pidfd nor a thread."""
+FIRST_POLL_INTERVAL = 0.002
+MAX_POLL_INTERVAL = 0.1
+"""Seconds between checks for the exit of a process that has no pidfd. The interval doubles up to this."""
 SHARE_DELAY = 1.0
 """Seconds until ``share_output`` takes effect. Most commands have ended by then, and need no drain helper."""
 ABORT_TIMEOUT = 1.0
@@ -46,8 +47,6 @@ PATHS_MAX_AGE = 0.25
 """Seconds for which the starts of a burst share one look at the mounts and at their programs."""
 _RUN_VARIABLES = ("CRONSTABLE_RUN_ID", "CRONSTABLE_OCCURRENCE_ID", "CRONSTABLE_JOB_NAME", "CRONSTABLE_NODE")
 """The exec helper has these too, so that the next daemon finds a start that still waits."""
-
-PIDFD_OPEN: Callable[[int], int] | None = getattr(os, "pidfd_open", None)
 
 
 class SpawnFailed(Exception):
@@ -146,9 +145,9 @@ class Spawner(Protocol):
 
 
 class PosixSpawner:
-    """Starts real processes. If ``pidfd_open`` is None, one thread per process waits for its exit."""
+    """Starts real processes. If ``pidfd_open`` raises OSError, it polls for the exit."""
 
-    def __init__(self, scanner: ProcessScanner, pidfd_open: Callable[[int], int] | None = PIDFD_OPEN) -> None:
+    def __init__(self, scanner: ProcessScanner, pidfd_open: Callable[[int], int] = open_pidfd) -> None:
         self._scanner = scanner
         self._pidfd_open = pidfd_open
         self._unreaped: dict[int, PosixProcess] = {}
@@ -187,13 +186,13 @@ class PosixSpawner:
         """Choose the cheapest way that is safe. The exec helper can do any start, and explains a user's failure."""
         if self.may_hang(spec):
             return _start_helper(spec, start)
-        argv = tuple(map(to_os_text, spec.argv))
+        launch = prepare_launch(tuple(map(to_os_text, spec.argv)), spec.env, spec.cwd)
         user = spec.identity
         if user is None:
-            return start(argv, env=spec.env, cwd=spec.cwd), None
+            return start(launch), None
         with contextlib.suppress(OSError, ValueError):
             if user.is_current():
-                return start(argv, env=spec.env, cwd=spec.cwd), None
+                return start(launch), None
             command = setpriv.make_command(user)
             if self._has_worked(command) and (script := setpriv.make_script(spec.argv, spec.env, spec.cwd)):
                 return _start_script(command, script, _select_run_variables(spec.env), start)
@@ -203,7 +202,7 @@ class PosixSpawner:
         """Return True if a ``setpriv`` command has succeeded without a job. The first call starts that trial."""
         if command not in self._trials:
             with open(os.devnull, "wb") as null:
-                pid = start_process(command, env={}, stdout=null.fileno(), stderr=null.fileno())
+                pid = start_process(prepare_launch(command, {}), stdout=null.fileno(), stderr=null.fileno())
             self._trials[command] = self._watch(pid, {}, None)
             self._trials[command].release()
         return self._trials[command].has_succeeded
@@ -228,7 +227,7 @@ class PosixSpawner:
         argv, env = _make_helper_command("drain_helper.py", channel)
         # The helper may outlive the daemon, so it must not keep the daemon's streams open.
         with open(os.devnull, "wb") as null:
-            pid = start_process(argv, env=env, stdout=null.fileno(), stderr=null.fileno(), keep=(channel,))
+            pid = start_process(prepare_launch(argv, env), stdout=null.fileno(), stderr=null.fileno(), keep=(channel,))
         self._watch(pid, {}, None).release()
 
 
@@ -239,7 +238,7 @@ def _start_helper(spec: SpawnSpec, start: Callable[..., int]) -> tuple[int, _Hel
         on_failure.callback(os.close, status)
         try:
             argv, env = _make_helper_command("exec_helper.py", plan.fd, theirs)
-            pid = start(argv, env=env | _select_run_variables(spec.env), keep=(plan.fd, theirs))
+            pid = start(prepare_launch(argv, env | _select_run_variables(spec.env)), keep=(plan.fd, theirs))
         finally:
             os.close(theirs)
         on_failure.pop_all()
@@ -253,7 +252,7 @@ def _start_script(
     with ours, theirs:
         ours.setblocking(False)
         ours.sendall(script)
-        return start(argv, env=env, stdin=theirs.fileno()), _HelperStart(ours.detach(), None)
+        return start(prepare_launch(argv, env), stdin=theirs.fileno()), _HelperStart(ours.detach(), None)
 
 
 def _select_run_variables(env: Mapping[str, str]) -> dict[str, str]:
@@ -321,48 +320,35 @@ class PosixProcess:
         self._reaped = False
         self._released = False
 
-    def watch(self, pidfd_open: Callable[[int], int] | None) -> None:
-        """Watch for the exit with a pidfd, unless the process has exited already.
-
-        Without a pidfd, use a thread. If no thread can start either, poll.
-        """
+    def watch(self, pidfd_open: Callable[[int], int]) -> None:
+        """Watch for the exit with a pidfd, unless the process has exited already. Without a pidfd, poll."""
         if self._check_exit():
             return
         pidfd: int | None = None
         try:
-            if pidfd_open is None:
-                raise OSError(errno.ENOSYS, "no pidfd")
             pidfd = pidfd_open(self.pid)
             self._loop.add_reader(pidfd, self._on_pidfd_ready, pidfd)
         except OSError:
             if pidfd is not None:
                 os.close(pidfd)
-            try:
-                threading.Thread(target=self._wait_in_thread, name=f"wait-{self.pid}", daemon=True).start()
-            except RuntimeError:
-                self._poll()
+            self._poll(FIRST_POLL_INTERVAL)
 
     def _check_exit(self) -> bool:
         """If the process has exited, record that and return True."""
-        code, reaped = _peek_exit_code(self.pid, os.WNOHANG)
+        code, reaped = _peek_exit_code(self.pid)
         has_exited = code is not None or reaped
         if has_exited:
             self._on_exit(code, reaped)
         return has_exited
 
-    def _poll(self) -> None:
+    def _poll(self, interval: float) -> None:
         if not self._check_exit():
-            self._loop.call_later(POLL_INTERVAL, self._poll)
+            self._loop.call_later(interval, self._poll, min(2 * interval, MAX_POLL_INTERVAL))
 
     def _on_pidfd_ready(self, pidfd: int) -> None:
         self._loop.remove_reader(pidfd)
         os.close(pidfd)
-        self._on_exit(*_peek_exit_code(self.pid, os.WNOHANG))
-
-    def _wait_in_thread(self) -> None:
-        code, reaped = _peek_exit_code(self.pid, 0)
-        with contextlib.suppress(RuntimeError):  # The loop is closed if the daemon is exiting.
-            self._loop.call_soon_threadsafe(self._on_exit, code, reaped)
+        self._on_exit(*_peek_exit_code(self.pid))
 
     def _on_exit(self, code: int | None, reaped: bool) -> None:
         self._code = code
@@ -483,13 +469,13 @@ async def _read_to_end(pipe: _Pipe, hold: socket.socket) -> AsyncGenerator[bytes
             yield data
 
 
-def _peek_exit_code(pid: int, flags: int) -> tuple[int | None, bool]:
+def _peek_exit_code(pid: int) -> tuple[int | None, bool]:
     """Return a child's exit code and whether it has been reaped. With ``waitid``, it stays a zombie."""
     try:
         if not hasattr(os, "waitid"):
-            exited, status = os.waitpid(pid, flags)
+            exited, status = os.waitpid(pid, os.WNOHANG)
             return (os.waitstatus_to_exitcode(status), True) if exited else (None, False)
-        result = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT | flags)
+        result = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT | os.WNOHANG)
     except ChildProcessError:
         return None, True
     if result is None:

@@ -62,6 +62,14 @@ def spawner(scanner: ProcessScanner) -> PosixSpawner:
     return PosixSpawner(scanner)
 
 
+@pytest.fixture(params=["posix_spawn", "Popen"])
+def both_ways(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Run a test with the C library's ``posix_spawn``, and with the fallback."""
+    if request.param == "Popen":
+        monkeypatch.setattr("cronstable.process.posix_spawn.load_libc", lambda: None)
+    return request.param
+
+
 @pytest.fixture
 def tools(sink: RecordingSink, spawner: PosixSpawner) -> RunTools:
     clock, threads = SystemClock(), ThreadLanes()

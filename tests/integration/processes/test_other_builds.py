@@ -15,18 +15,18 @@ pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 PRELUDE = """
 import errno, os, runpy, subprocess, sys, threading, time
+from cronstable.process.libc import Libc
 def refuse(error):
     def call(*args, **keys):
         raise error
     return call
 """
 LACKS = {
-    "setsid and pidfd": "os.posix_spawn = refuse(NotImplementedError()); vars(os).pop('pidfd_open', None)",
-    "system calls": "os.posix_spawn = os.pidfd_open = refuse(OSError(errno.ENOSYS, '')); time.CLOCK_BOOTTIME = 99",
+    "system calls": "Libc.spawn = Libc.open_pidfd = refuse(OSError(errno.ENOSYS, '')); time.CLOCK_BOOTTIME = 99",
     "functions": "del os.posix_spawn, os.waitid, time.CLOCK_BOOTTIME; subprocess._USE_POSIX_SPAWN = False",
     "optional modules": "sys.modules |= dict.fromkeys('_ctypes _bz2 _lzma _sqlite3 _uuid readline yaml._yaml'.split())",
 }
-NO_PROCESSES = "os.posix_spawn = subprocess.Popen._execute_child = refuse({})"
+NO_PROCESSES = "Libc.spawn = subprocess.Popen._execute_child = refuse({})"
 
 
 @pytest.fixture
@@ -79,7 +79,7 @@ class Popen(subprocess.Popen):
 subprocess.Popen = Popen
 """
     job = {"command": ["ls", "-m", "/proc/self/fd"]}
-    with daemon(LACKS["setsid and pidfd"] + watch, job, state={"path": str(tmp_path / "state")}):
+    with daemon(LACKS["system calls"] + watch, job, state={"path": str(tmp_path / "state")}):
         await wait_for(log, "job job: success")
     assert "0, 1, 2, 3" in log.read_text().splitlines()  # 3 is the directory that ls reads.
     assert "\nls: close_fds is False\n" in log.read_text()

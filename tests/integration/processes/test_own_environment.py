@@ -111,9 +111,9 @@ async def test_a_tilde_stays_the_daemons_home_for_its_own_user(run, tmp_path, mo
 async def test_root_starts_nothing_with_the_variables_shell_or_home_of_a_user(run, monkeypatch, has_setpriv):
     starts, start_process = [], spawn.start_process
 
-    def record_start(argv, *, env, cwd=None, **streams):
-        starts.append(repr((argv, env, cwd)))
-        return start_process(argv, env=env, cwd=cwd, **streams)
+    def record_start(launch, **streams):
+        starts.append(repr((launch.argv, launch.env, launch.cwd)))
+        return start_process(launch, **streams)
 
     monkeypatch.setattr(spawn, "start_process", record_start)
     if not has_setpriv:

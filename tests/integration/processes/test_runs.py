@@ -151,19 +151,15 @@ async def test_lines_that_are_too_long_are_warned_of_once(run: Run, caplog: pyte
     assert len([r for r in caplog.records if "maxLineLength" in r.getMessage()]) == 1
 
 
-@pytest.mark.parametrize("directory", [None, "/"], ids=["posix_spawn", "Popen"])
-async def test_a_child_inherits_nothing_of_the_daemon(run: Run, directory: str | None) -> None:
+@pytest.mark.usefixtures("both_ways")
+async def test_a_child_inherits_nothing_of_the_daemon(run: Run) -> None:
     read, write = os.pipe()
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
     # Simulate a descriptor that the daemon inherited.
     os.set_inheritable(read, True)
     keep_descriptors_from_children()
     try:
-        record = await run(
-            "ls /proc/self/fd; grep -E '^Sig(Blk|Ign)' /proc/self/status",
-            capture_stdout=True,
-            working_directory=directory,
-        )
+        record = await run("ls /proc/self/fd; grep -E '^Sig(Blk|Ign)' /proc/self/status", capture_stdout=True)
     finally:
         os.close(read)
         os.close(write)
@@ -172,14 +168,16 @@ async def test_a_child_inherits_nothing_of_the_daemon(run: Run, directory: str |
     # 3 is the directory that ls itself reads.
     assert lines[:4] == ["0", "1", "2", "3"]
     assert lines[4:6] == ["SigBlk:", "0" * 16]
-    # The C library reserves signals 32 and 33 and does not let programs reset them.
+    # The C library reserves signals 32 and 33, so Popen passes them on as the test itself has inherited them.
     assert int(lines[7], 16) & ~(0b11 << 31) == 0
 
 
+@pytest.mark.usefixtures("both_ways")
 async def test_standard_input_is_empty(run: Run) -> None:
     assert (await run("cat; echo end", capture_stdout=True)).stdout == "end\n"
 
 
+@pytest.mark.usefixtures("both_ways")
 async def test_a_job_leads_a_session_and_a_group_of_its_own(run: Run) -> None:
     record = await run("cut -d' ' -f1,5,6 /proc/$$/stat", capture_stdout=True)
     pid, group, session = (record.stdout or "").split()

@@ -2,11 +2,13 @@
 
 import os
 import signal
+import subprocess
+from unittest.mock import Mock
 
 import anyio
 import pytest
 
-from cronstable.process.spawn import MAX_DRAIN_BYTES, READ_BYTES, PosixSpawner, SpawnSpec
+from cronstable.process.spawn import MAX_DRAIN_BYTES, READ_BYTES, PosixProcess, PosixSpawner, SpawnFailed, SpawnSpec
 from cronstable.process.user import ProcessUser
 from cronstable.testing.clock import until
 
@@ -18,8 +20,7 @@ ENV = {"PATH": os.environ["PATH"]}
 @pytest.mark.parametrize(
     "options",
     [
-        pytest.param({}, id="posix_spawn"),
-        pytest.param({"cwd": "/"}, id="popen"),
+        pytest.param({}, id="direct"),
         pytest.param(
             {"identity": ProcessUser(65534, 65534, (65534,))},
             id="exec helper",
@@ -27,7 +28,7 @@ ENV = {"PATH": os.environ["PATH"]}
         ),
     ],
 )
-async def test_child_starts_with_default_signals_and_an_empty_mask(spawner, options):
+async def test_child_starts_with_default_signals_and_an_empty_mask(spawner, options, both_ways):
     # No shell, because a shell may reset the mask itself.
     argv = ("/bin/grep", "-E", "^Sig(Blk|Ign)", "/proc/self/status")
     handlers = {
@@ -48,6 +49,58 @@ async def test_child_starts_with_default_signals_and_an_empty_mask(spawner, opti
     process.release()
     assert int(blocked, 16) == 0
     assert [signum for signum in signal.valid_signals() if int(ignored, 16) >> (signum - 1) & 1] == []
+
+
+async def read_output(spawner, argv, env, cwd):
+    process = spawner.spawn(SpawnSpec(argv, env, str(cwd), capture_stdout=True))
+    with anyio.fail_after(10):
+        assert await process.wait() == 0
+        output = await process.read("stdout")
+    process.release()
+    return output
+
+
+@pytest.fixture
+def folder(tmp_path):
+    """A folder with the program ``bin/show``, and with files that cannot be executed."""
+    script = '#!/bin/sh\nsleep 0.05; echo "$PWD|$1|$2|$WORD"\n'
+    for name, text, mode in [("bin/show", script, 0o700), ("text/show", script, 0o600), ("bare", "true", 0o700)]:
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(mode)
+    return tmp_path
+
+
+@pytest.mark.parametrize("program", ["show", "bin/show"])
+async def test_a_job_with_a_directory_and_a_path_of_its_own_needs_no_fallback(spawner, folder, monkeypatch, program):
+    monkeypatch.setattr(subprocess, "Popen", Mock(side_effect=AssertionError("Popen")))
+    monkeypatch.setattr(PosixProcess, "_poll", poll := Mock())
+    env = {"PATH": f"/nowhere:bin:{ENV['PATH']}", "WORD": "a=\udcff"}
+    output = await read_output(spawner, (program, "", "é"), env, folder)
+    assert output == f"{folder}||é|a=".encode() + b"\xff\n"
+    poll.assert_not_called()
+
+
+async def test_the_search_passes_a_file_that_is_no_program(spawner, folder, both_ways):
+    output = await read_output(spawner, ("show",), {"PATH": f"text:bin:{ENV['PATH']}"}, folder)
+    assert output == f"{folder}|||\n".encode()
+
+
+@pytest.mark.parametrize(
+    ("argv", "env", "cwd", "message"),
+    [
+        (("/bin/true",), {}, "gone", "cannot enter the working directory '.*/gone': No such file"),
+        (("./gone",), {}, "", "cannot start './gone': No such file"),
+        (("show",), {"PATH": "text:/nowhere"}, "", "cannot start 'show': Permission denied"),
+        (("./bare",), {}, "", "cannot start './bare': Exec format error"),
+        (("/bin/echo", "a\0b"), {}, "", "embedded null byte"),
+        (("/bin/true",), {"A": "a\0B=b"}, "", "embedded null byte"),
+        (("/bin/true",), {"A=B": "c"}, "", "illegal environment variable name"),
+    ],
+)
+async def test_a_failed_start_names_its_cause(spawner, folder, both_ways, argv, env, cwd, message):
+    with pytest.raises(SpawnFailed, match=message):
+        spawner.spawn(SpawnSpec(argv, env, str(folder / cwd)))
 
 
 async def test_the_exec_helper_gets_the_library_path_of_the_daemon_and_not_of_the_job(spawner, monkeypatch, tmp_path):

@@ -1,9 +1,8 @@
-"""The spawner's fallbacks, a waiter thread and polling, when it cannot use a pidfd."""
+"""The spawner's polling for an exit, when it cannot use a pidfd."""
 
 import errno
 import os
 import signal
-import threading
 from collections.abc import Callable
 from unittest.mock import Mock
 
@@ -32,56 +31,55 @@ def refuse(_: int) -> int:
     raise OSError(errno.EMFILE, "Too many open files")
 
 
-@pytest.fixture(
-    params=["no pidfd at all", "no descriptor left for one", "the loop cannot watch it", "no thread either"]
-)
-def threaded(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, scanner: ProcessScanner) -> PosixSpawner:
-    if request.param == "no thread either":
-        monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
+@pytest.fixture(params=["no C library", "no descriptor left for one", "the loop cannot watch it"])
+def polling(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, scanner: ProcessScanner) -> PosixSpawner:
+    if request.param == "no C library":
+        monkeypatch.setattr("cronstable.process.libc.load_libc", lambda: None)
+        return PosixSpawner(scanner)
     if request.param == "the loop cannot watch it":
         # epoll rejects regular files.
         return PosixSpawner(scanner, pidfd_open=lambda _: os.open(__file__, os.O_RDONLY))
-    return PosixSpawner(scanner, pidfd_open=None if request.param == "no pidfd at all" else refuse)
+    return PosixSpawner(scanner, pidfd_open=refuse)
 
 
 @pytest.mark.parametrize(("command", "code"), [("exit 7", 7), ("kill -TERM $$", -signal.SIGTERM)])
 async def test_the_exit_code_is_the_same(
-    tools: RunTools, job_of: Callable[..., Job], threaded: PosixSpawner, command: str, code: int
+    tools: RunTools, job_of: Callable[..., Job], polling: PosixSpawner, command: str, code: int
 ) -> None:
     with anyio.fail_after(10):
-        record = await run_command(RunRequest(KEY, job_of(OUTLAST_CHECK + command)), replace(tools, spawner=threaded))
+        record = await run_command(RunRequest(KEY, job_of(OUTLAST_CHECK + command)), replace(tools, spawner=polling))
     assert record.exit_code == code
-    assert threaded.get_owned_pids() == frozenset()
+    assert polling.get_owned_pids() == frozenset()
 
 
 async def test_a_timeout_kills_the_group(
-    tools: RunTools, job_of: Callable[..., Job], threaded: PosixSpawner, running: Callable[[str], list[int]]
+    tools: RunTools, job_of: Callable[..., Job], polling: PosixSpawner, running: Callable[[str], list[int]]
 ) -> None:
     job = job_of(f"sleep {SLEEP_PREFIX}4; true", execution_timeout=0.2)
     with anyio.fail_after(10):
-        record = await run_command(RunRequest(KEY, job), replace(tools, spawner=threaded))
+        record = await run_command(RunRequest(KEY, job), replace(tools, spawner=polling))
     assert record.exit_code == -100
     assert running(f"{SLEEP_PREFIX}4") == []
 
 
-async def test_without_waitid_the_thread_collects_the_child(
-    monkeypatch: pytest.MonkeyPatch, threaded: PosixSpawner
+async def test_without_waitid_the_poll_collects_the_child(
+    monkeypatch: pytest.MonkeyPatch, polling: PosixSpawner
 ) -> None:
     monkeypatch.delattr(os, "waitid")
-    process = threaded.spawn(SpawnSpec(("sh", "-c", OUTLAST_CHECK + "exit 5"), {"PATH": os.environ["PATH"]}))
+    process = polling.spawn(SpawnSpec(("sh", "-c", OUTLAST_CHECK + "exit 5"), {"PATH": os.environ["PATH"]}))
     with anyio.fail_after(10):
         assert await process.wait() == 5
     process.release()
-    assert threaded.get_owned_pids() == frozenset()
+    assert polling.get_owned_pids() == frozenset()
 
 
 async def test_without_proc_the_group_is_found_through_the_process_table(
-    scanner: ProcessScanner, threaded: PosixSpawner, tools: RunTools, job_of: Callable[..., Job]
+    scanner: ProcessScanner, polling: PosixSpawner, tools: RunTools, job_of: Callable[..., Job]
 ) -> None:
     scanner.source = PsutilSource()
     job = job_of(f"trap 'sleep 0.2; exit' TERM; sleep {SLEEP_PREFIX}3 & wait", execution_timeout=0.2)
     with anyio.fail_after(10):
-        record = await run_command(RunRequest(KEY, job), replace(tools, spawner=threaded))
+        record = await run_command(RunRequest(KEY, job), replace(tools, spawner=polling))
     assert record.exit_code == -100
 
 
