@@ -8,7 +8,7 @@ from msgspec import Struct
 type Kind = Literal["gauge", "counter", "histogram"]
 
 
-class Family(Struct, frozen=True):
+class Family(Struct, frozen=True, cache_hash=True):
     """A metric family. The ``name`` of a counter omits the ``_total`` suffix."""
 
     name: str

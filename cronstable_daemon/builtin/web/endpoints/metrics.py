@@ -1,29 +1,20 @@
-"""GET /metrics, rendered by prometheus-client.
-
-Rendering 10,000 jobs takes seconds. A job's lines are therefore cached until it changes.
-"""
+"""GET /metrics. A job's lines are cached until it changes, because a site can have 10,000 jobs."""
 
 import asyncio
 import logging
-import re
-import sys
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from itertools import accumulate
-from types import SimpleNamespace
-from typing import Any, Final
+from typing import Final
 
 from aiohttp import web
 from msgspec import Struct
-lazy from prometheus_client import core, exposition
-lazy from prometheus_client.openmetrics import exposition as open_metrics
 
-from cronstable.api import Histogram, HostSnapshot, make_judge
+from cronstable.api import HostSnapshot, make_judge
 from cronstable_daemon.builtin.web.documents import metric_samples
 from cronstable_daemon.builtin.web.documents.cluster_runs import find_slow_jobs, get_measured_runs
 from cronstable_daemon.builtin.web.documents.metric_families import CLUSTER, Family
 from cronstable_daemon.builtin.web.documents.metric_samples import Sample, SampleInputs
+from cronstable_daemon.builtin.web.documents.metric_text import format_samples, join_families
 from cronstable_daemon.builtin.web.documents.removed_jobs import add_removed
 from cronstable_daemon.builtin.web.server.certificates import CertificateExpiryReader
 from cronstable_daemon.builtin.web.server.context import ApiContext
@@ -36,8 +27,6 @@ FORMAT_VERSIONS: Final = {TEXT: "0.0.4", OPEN_METRICS: "1.0.0"}
 MAX_PAGE_AGE: Final = 0.5
 """Seconds for which a rendered metrics page is reused."""
 _EOF: Final = b"# EOF\n"
-_FAMILY: Final = re.compile(r"((?:#.*\n)+)((?:[^#].*\n)+)")
-"""Matches the comment lines and the sample lines of one rendered metric family."""
 
 
 class _RenderedPage(Struct, frozen=True):
@@ -46,10 +35,10 @@ class _RenderedPage(Struct, frozen=True):
 
 
 class _RenderedJob(Struct, frozen=True):
-    """A job's sample lines, by the comment lines of their family, and the inputs that they were built from."""
+    """A job's sample lines, by their family, and the inputs that they were built from."""
 
     inputs: SampleInputs
-    lines: dict[str, bytes]
+    lines: dict[Family, bytes]
 
 
 class MetricsEndpoint:
@@ -102,7 +91,7 @@ class _PageRenderer:
     """Renders the metrics page in one format. A section that fails is left out and logged once until it recovers."""
 
     def __init__(self, media: str, log: logging.Logger) -> None:
-        self._media = media
+        self._is_open_metrics = media == OPEN_METRICS
         self._log = log
         self._jobs: dict[str, _RenderedJob] = {}
         self._failing: set[str] = set()
@@ -134,43 +123,18 @@ class _PageRenderer:
                 self._failing.add(name)
                 if name == "cluster":
                     parts.append(self._encode([(CLUSTER, (), 0)]))
-        return b"".join([*parts, _EOF if self._media == OPEN_METRICS else b""])
+        return b"".join([*parts, _EOF if self._is_open_metrics else b""])
 
     def _render_jobs(self, jobs: Iterable[SampleInputs]) -> bytes:
-        """Render the jobs that changed, and group the lines of all jobs by family as the format requires."""
+        """Render the jobs that changed, and join the lines of all jobs."""
         previous = self._jobs
         self._jobs = {}
-        families: defaultdict[str, list[bytes]] = defaultdict(list)
         for facts in jobs:
             entry = previous.get(facts.job.name)
             if entry is None or entry.inputs != facts:
-                text = self._encode(metric_samples.collect_job(facts)).decode()
-                by_family = {sys.intern(header): lines.encode() for header, lines in _FAMILY.findall(text)}
-                entry = _RenderedJob(facts, by_family)
+                entry = _RenderedJob(facts, format_samples(metric_samples.collect_job(facts)))
             self._jobs[facts.job.name] = entry
-            for header, lines in entry.lines.items():
-                families[header].append(lines)
-        return b"".join(header.encode() + b"".join(lines) for header, lines in families.items())
+        return join_families((entry.lines for entry in self._jobs.values()), is_open_metrics=self._is_open_metrics)
 
     def _encode(self, samples: Iterable[Sample]) -> bytes:
-        # Imported at the first scrape, which saves memory in daemons that are never scraped.
-        types = {
-            "counter": core.CounterMetricFamily,
-            "gauge": core.GaugeMetricFamily,
-            "histogram": core.HistogramMetricFamily,
-        }
-        metrics: dict[Family, Any] = {}
-        for family, labels, value in samples:
-            if family not in metrics:
-                metrics[family] = types[family.kind](family.name, family.description, labels=family.labels)
-            # The library does not escape carriage returns and cannot encode lone surrogates.
-            escaped = [label.replace("\r", "\\r").encode("utf-8", "replace").decode() for label in labels]
-            if isinstance(value, Histogram):
-                bounds = [*(repr(float(bound)) for bound in value.bounds), "+Inf"]
-                buckets = list(zip(bounds, accumulate(map(float, value.counts)), strict=True))
-                metrics[family].add_metric(escaped, buckets, value.total)
-            else:
-                metrics[family].add_metric(escaped, float(value))
-        encoder: Any = open_metrics if self._media == OPEN_METRICS else exposition
-        text: bytes = encoder.generate_latest(SimpleNamespace(collect=metrics.values))
-        return text.removesuffix(_EOF)
+        return join_families([format_samples(samples)], is_open_metrics=self._is_open_metrics)
