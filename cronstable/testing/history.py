@@ -39,6 +39,16 @@ def record_event(text: str) -> None:
         events.append(text)
 
 
+@contextmanager
+def unrecorded() -> Iterator[None]:
+    """Leave the calls inside the block out of the history."""
+    token = _EVENTS.set(None)
+    try:
+        yield
+    finally:
+        _EVENTS.reset(token)
+
+
 def explain_failures(test: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a test of the kit. Its promise is the first line of its docstring, or else its name."""
     promise = (inspect.getdoc(test) or test.__name__.removeprefix("test_").replace("_", " ")).splitlines()[0]
@@ -88,15 +98,17 @@ def _record_harness(harness: Any, patches: ExitStack, handles: AsyncExitStack) -
             if isinstance(store, CasStore):
                 handles.push_async_callback(store.aclose)
             for name in STORE_CALLS:
-                replace(store, name, functools.partial(_record_calls, f"store{len(stores)}.{name}"))
+                replace(store, name, functools.partial(record_calls, f"store{len(stores)}.{name}"))
         return store
 
     replace(harness, "store", lambda original: functools.partial(open_store, original))
     for name in HARNESS_CALLS:
-        replace(harness, name, functools.partial(_record_calls, f"harness.{name}"))
+        replace(harness, name, functools.partial(record_calls, f"harness.{name}"))
 
 
-def _record_calls(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
+def record_calls(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap ``method``, so that each call is in the history under ``name``."""
+
     def describe(args: tuple[object, ...], kwargs: dict[str, object]) -> str:
         values = [*(f"{value!r:.160}" for value in args), *(f"{key}={value!r:.160}" for key, value in kwargs.items())]
         return f"{name}({', '.join(values)})"
@@ -106,18 +118,18 @@ def _record_calls(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
         return method(*args, **kwargs)
 
     async def call_async(*args: object, **kwargs: object) -> object:
-        # Calls that the store makes to itself are left out.
-        token = _EVENTS.set(None)
+        if _EVENTS.get() is None:
+            return await method(*args, **kwargs)
         outcome = "was cancelled"
         try:
-            result = await method(*args, **kwargs)
+            with unrecorded():  # the calls that the store makes to itself
+                result = await method(*args, **kwargs)
             outcome = f"-> {result!r:.240}"
             return result
         except Exception as error:
             outcome = f"raised {error!r}"
             raise
         finally:
-            _EVENTS.reset(token)
             record_event(f"{describe(args, kwargs)} {outcome}")
 
     return call_async if inspect.iscoroutinefunction(method) else call

@@ -8,7 +8,8 @@ from cronstable.model.lease import Grant, StoreUnavailable
 from cronstable.plugin.contract.lease_store import LeaseStore, RebootMarks
 from cronstable.testing.kit import AsyncContractKit
 from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held, observe_held
-from cronstable.testing.races import Races
+from cronstable.testing.races import NO_PROCESS_LOCK, Races
+from cronstable.testing.rival import open_rival
 
 
 def marks_of(store: LeaseStore) -> RebootMarks:
@@ -95,14 +96,15 @@ class RebootMarksContract(AsyncContractKit, suite=True):
 
     async def test_marks_in_two_threads_never_both_win(self, harness: LeaseHarness) -> None:
         """A mark is checked and written in one atomic step."""
-        store, grant = await self.leading(harness)
-        clone = marks_of(harness.store())
-        for turn in (races := Races(store)):
-            job = f"job-{turn}"
-            results = await races.run(
-                store.mark_reboot(grant, "set", job, nonce="m1"), clone.mark_reboot(grant, "set", job, nonce="m2")
-            )
-            assert not all(results), "one job was marked twice"
+        async with open_rival(harness.store) as rival:
+            store, grant = await self.leading(harness)
+            for turn in (races := Races(store)):
+                job = f"job-{turn}"
+                results = await races.run(
+                    store.mark_reboot(grant, "set", job, nonce="m1"),
+                    marks_of(rival).mark_reboot(grant, "set", job, nonce="m2"),
+                )
+                assert not all(results), f"One job was marked twice. {NO_PROCESS_LOCK}"
 
     async def test_an_outage_is_unavailable_and_nothing_else(self, harness: LeaseHarness) -> None:
         """Calls during an outage raise ``StoreUnavailable``."""
