@@ -116,8 +116,8 @@ def _explain_skip(row: RunRecord, series: Series) -> str:
         return f"{State.MAY_HAVE_RUN}: a node was lost"
     if row.kind is RowKind.NOTHING_TO_DO:
         return f"skipped: {Reason.NOTHING_TO_DO.clause} (exit {row.exit_code})"
-    if (root := series.left_out_with) is not None and root.cause == Reason.NOTHING_TO_DO:
-        return f"skipped: {explain_needless_child(root.job)}"
+    if inherited := _explain_inherited(series.left_out_with):
+        return f"skipped: {inherited}"
     if row.skip_reason == Reason.PAUSED and row.skip_detail:
         return row.skip_detail
     why = because(row.skip_reason or "", row.skip_detail)
@@ -129,6 +129,15 @@ def _explain_skip(row: RunRecord, series: Series) -> str:
     if row.missed or is_owed_drop:
         return f"missed: {why}"
     return f"skipped: {why}" if series.blocked_by is None else f"blocked: {why}"
+
+
+def _explain_inherited(root: Series | None) -> str | None:
+    """Say why an ancestor was left out, if the child's own row cannot know that."""
+    if root is None:
+        return None
+    if root.cause == Reason.NOTHING_TO_DO:
+        return explain_needless_child(root.job)
+    return f"{root.job} was {root.text}" if root.cause == DISMISSED else None
 
 
 def explain_needless_child(ancestor: str) -> str:

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct, structs
 
+from cronstable.model.account.series import RULED_OUT
 from cronstable.model.decision import RULE_SKIPS, Reason
 from cronstable.model.job import Json
 from cronstable_daemon.cli.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
@@ -181,6 +182,23 @@ def fetch_undone(facts: JobFacts, due: str | None, node: str | None) -> AuditSer
     for series in to_rows(_fetch_audit(facts, at, at).get("undone")):
         if series["job"] == facts.job and series["node"] in (None, node):
             return series
+    return None
+
+
+def fetch_ancestor_cause(facts: JobFacts, due: str | None, node: str | None) -> str | None:
+    """Fetch which ancestor of a skipped child has failed or was dismissed. The child's row names only a parent."""
+    if due is None:
+        return None
+    at = require_time(due)
+    audit = _fetch_audit(facts, at, at)
+    for series in to_rows(audit.get("undone")):
+        if series["job"] == facts.job and series["node"] in (None, node) and series.get("blocked_by"):
+            return series["text"].partition(": ")[2]
+    for job in to_rows(audit.get("jobs")):
+        if job["name"] == facts.job and job["node"] in (None, node):
+            for occurrence in to_rows(job.get("occurrences")):
+                if occurrence["dismissed"] and occurrence["cause"] in RULED_OUT:
+                    return occurrence["text"].partition(": ")[2]
     return None
 
 

@@ -32,6 +32,7 @@ from cronstable_daemon.cli.remote.why_records import (
     FoundRepair,
     JobFacts,
     fetch_account,
+    fetch_ancestor_cause,
     fetch_repair,
     fetch_undone,
     get_evidence,
@@ -141,10 +142,8 @@ def _explain(facts: JobFacts, verdict: Verdict) -> str:
         return ""
     if verdict.state == State.NOT_KNOWN_HERE:
         return "its result is not known here"
-    if verdict.skip[0] in RULED_OUT:
-        series = to_object(fetch_undone(facts, verdict.scheduled_at, verdict.node))
-        if series.get("blocked_by"):  # The audit names the ancestor that has failed, and the row only a parent.
-            return explain_skip(verdict.skip[0], series["text"].partition(": ")[2])
+    if verdict.skip[0] in RULED_OUT and (named := fetch_ancestor_cause(facts, verdict.scheduled_at, verdict.node)):
+        return explain_skip(verdict.skip[0], named)
     if row is None or row["outcome"] == "skipped":
         return explain_skip(*verdict.skip)
     error = fetch_error_line(facts.node, facts.job, row["run_id"]) if verdict.state == State.FAILED else ""

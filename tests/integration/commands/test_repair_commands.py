@@ -150,6 +150,7 @@ def test_a_dismissal_covers_what_is_undone_and_can_be_rerun(shop):
     assert (code, "nothing is dismissed" in said) == (1, True)
     assert shop.send("dismiss", "users", *reason)[1].startswith("users has no open failure; closed any alert")
     assert "sent by hand" in shop.send("runs", "users")[1]
+    assert ": users was dismissed by " in shop.send("why", "report", NIGHTS[0])[1]
     shop.breaks("users", 0).unlink()
     assert "was dismissed by " in shop.send(*rerun, NIGHTS[0])[1]
     shop.send(*rerun, NIGHTS[0], "--force")
