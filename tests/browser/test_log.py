@@ -81,6 +81,19 @@ def test_the_drawer_uses_the_selected_time_zone(node_with_output: Any, open_page
     expect(asked).to_contain_text("UTC")
 
 
+def test_the_log_follows_the_run_that_replaces_the_shown_one(daemons, open_page):
+    job = {"name": "sync", "command": "echo $CRONSTABLE_RUN_ID; sleep 300", "concurrencyPolicy": "Replace"}
+    one = daemons(job, name="replaced")
+    one.wait_until_ready()
+    first = one.request("POST", "jobs/sync/start")["run_id"]
+    page = open_page(f"{one.url}#/jobs/job/sync/log")
+    expect(page.locator(".lines .content")).to_have_text([first])
+    second = one.request("POST", "jobs/sync/start")["run_id"]
+    expect(page.locator(".log-status")).to_have_text(f"Run {second}: live")
+    expect(page.locator(".lines .s-stdout .content")).to_have_text([first, second])
+    one.request("POST", "jobs/sync/cancel")
+
+
 TOKEN = "a-token-for-the-logs"
 COUNT = 20_000
 ERROR = "ERROR [disk] is full"
@@ -143,7 +156,14 @@ def test_an_error_in_the_middle_of_a_long_log_is_found_by_keyboard(open_view):
     page.get_by_label("Search the log").fill("row 1999[56]")
     expect(page.locator(".found")).to_have_text("2 of 2 lines of those shown")
     page.get_by_label("Search the log").fill("^row [56]$")
-    expect(page.locator(".found")).to_have_text("0 lines of those shown")
+    expect(page.locator(".found")).to_contain_text("no shown line matches it as a pattern")
+    page.get_by_label("Search the log").fill("db.example")
+    expect(page.locator(".found")).to_have_text("no line")
+    page.get_by_label("Search the log").fill("7")
+    expect(page.locator(".found")).to_have_text("1 of 1000+ lines")
+    page.keyboard.press("Shift+Enter")
+    expect(page.locator(".found")).to_have_text("6878 of 6878 lines")
+    expect(page.locator(".line.now .content")).to_have_text("row 19997")
     page.locator(".lines").press("Home")
     expect(find_line(page, 1)).to_be_in_viewport()
     page.locator(".lines").press("End")
@@ -243,4 +263,4 @@ def test_an_old_line_is_redrawn_and_a_search_says_that_output_is_missing(node, o
     expect(page.locator(".log-hint")).to_contain_text("the log has no end")
     assert page.locator(".lines .content").text_content() == "20\u00a0%"
     page.get_by_label("Search the log").fill("10%")
-    expect(page.locator(".found")).to_contain_text("0 lines (not searched in full: some output is missing)")
+    expect(page.locator(".found")).to_contain_text("no line (not searched in full: some output is missing)")

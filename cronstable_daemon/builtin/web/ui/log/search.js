@@ -6,14 +6,14 @@ import { h, renderButton, setText } from "../dom.js";
 import { formatCount } from "../format.js";
 
 const TYPING_PAUSE_MS = 300; // before a search that the node carries out
-const PATTERN_SIGNS = /[\\^$.*+?()[\]{}|]/;
+const PATTERN_SIGNS = /[\\^$*+?()[\]{}|]/; // a dot alone is more often part of a host's or a file's name
 
 export class LogSearch {
   #log;
   #test = null; // tells whether a text matches
   #hits = []; // lines in the page, or { number } for the node's matches
   #hit = -1;
-  #remote = null; // the node's search: { text, cursor, isBusy, problem }
+  #remote = null; // the node's search: { text, cursor, isBusy, problem, wantsLast }
   #lastRemote = null; // stays when the node has found nothing
   #timer = null;
 
@@ -49,7 +49,7 @@ export class LogSearch {
     const lower = text.toLowerCase();
     this.#lastRemote = null;
     if (text && !this.#log.isWhole) {
-      const remote = { text, cursor: null, isBusy: true, problem: null };
+      const remote = { text, cursor: null, isBusy: true, problem: null, wantsLast: false };
       this.#remote = this.#lastRemote = remote;
       this.#timer = setTimeout(() => this.#fetchHits(remote), TYPING_PAUSE_MS);
     }
@@ -97,7 +97,9 @@ export class LogSearch {
     if (this.#hits.length) this.#show(this.#hits.length - 1);
   }
 
-  /** Ask the node until it has found more matches or has read the whole log, and show the first new match. */
+  /** Ask the node until it has found more matches or has read the whole log, and show the first new match.
+   *
+   * The node searches only forwards, so `wantsLast` needs all matches. */
   async #fetchHits(remote) {
     const known = this.#hits.length;
     remote.isBusy = true;
@@ -111,14 +113,17 @@ export class LogSearch {
         const details = page.unsearched.map(({ detail }) => detail);
         remote.problem = [...new Set([remote.problem, ...details])].filter(Boolean).join("; ") || null;
         if (known === 0 && this.#hit < 0 && this.#hits.length) this.#show(0);
-      } while (remote.cursor && this.#hits.length < known + 100);
+        this.#draw();
+      } while (remote.cursor && (remote.wantsLast || this.#hits.length < known + 100));
     } catch (error) {
       remote.problem = error.message;
     }
     if (this.#remote !== remote) return;
     remote.isBusy = false;
     if (!this.#hits.length) this.#searchPage();
+    else if (remote.wantsLast) this.#show(this.#hits.length - 1);
     else if (known) this.#show(known % this.#hits.length);
+    remote.wantsLast = false;
     this.#draw();
   }
 
@@ -136,10 +141,13 @@ export class LogSearch {
 
   #step(by) {
     const { length } = this.#hits;
-    if (this.#hit + by === length && this.#remote?.cursor) {
-      if (!this.#remote.isBusy) this.#fetchHits(this.#remote);
+    const remote = this.#remote;
+    const passesFirst = this.#hit + by < 0;
+    if (remote) remote.wantsLast = passesFirst && Boolean(remote.cursor);
+    if (remote?.cursor && (passesFirst || this.#hit + by === length)) {
+      if (!remote.isBusy) this.#fetchHits(remote);
     } else if (length) this.#show((Math.max(this.#hit, by < 0 ? 0 : -1) + by + length) % length);
-    else if (!this.#remote?.isBusy) this.restart();
+    else if (!remote?.isBusy) this.restart();
   }
 
   #show(index) {
@@ -149,18 +157,30 @@ export class LogSearch {
   }
 
   #draw() {
+    setText(this.count, this.#test ? this.#describeHits() : "");
+    this.result.classList.toggle("visually-hidden", !this.#test);
+    for (const button of this.steps) button.hidden = this.#hits.length < 2;
+  }
+
+  #describeHits() {
     const { length } = this.#hits;
     const remote = this.#remote;
+    if (remote?.isBusy && (!length || remote.wantsLast)) return "Searching…";
+    if (!length) return `no line${this.#describeScope()}`;
     const position = this.#hit >= 0 ? `${this.#hit + 1} of ` : "";
     const total = remote?.cursor ? `${length}+ lines` : formatCount(length, "line");
+    return position + total + this.#describeScope();
+  }
+
+  /** Say what the search has left out, or return "". */
+  #describeScope() {
     const problem = this.#lastRemote?.problem ?? (this.#log.lacksLines ? "some output is missing" : null);
+    if (problem) return ` (not searched in full: ${problem})`;
+    if (this.#remote || this.#log.isWhole) return "";
     // The node has searched the whole log only for the plain text.
-    const isPartial = !remote && !this.#log.isWhole && (length > 0 || PATTERN_SIGNS.test(this.input.value));
-    const scope = problem ? ` (not searched in full: ${problem})` : isPartial ? " of those shown" : "";
-    const text = remote?.isBusy && !length ? "Searching…" : position + total + scope;
-    setText(this.count, this.#test ? text : "");
-    this.result.classList.toggle("visually-hidden", !this.#test);
-    for (const button of this.steps) button.hidden = length < 2;
+    if (this.#hits.length) return " of those shown";
+    const text = this.input.value;
+    return PATTERN_SIGNS.test(text) && compile(text) ? " has this text, and no shown line matches it as a pattern" : "";
   }
 }
 

@@ -7,13 +7,12 @@ import { renderAnsi } from "../ansi.js";
 import { jobPath } from "../api.js";
 import { downloadBlob, h, renderButton, renderMessage, setChildren, setText } from "../dom.js";
 import { formatTime } from "../format.js";
+import { RunFollower } from "./follower.js";
 import { createGap, fillGaps, LineList, MAX_LINES } from "./lines.js";
 import { LogPages } from "./pages.js";
 import { LogSearch } from "./search.js";
 
 const FIRST_LINES = 2_000; // from the end of the log
-const MAX_FOLLOW_TRIES = 4; // a balancer may choose a node that does not know the newest run yet
-const FOLLOW_AGAIN_MS = 1_000;
 const FOLLOW_MARGIN_PX = 40; // scrolling further from the end stops following
 const LOAD_MARGIN_PX = 800; // scrolling closer to an edge loads the next lines
 
@@ -25,7 +24,10 @@ export class Log {
   #pending = [];
   #frame = 0;
   #run = null;
-  #followed = { run: null, tries: 0, at: 0 }; // the run for which the stream was last reopened
+  #follower = new RunFollower(
+    () => this.#connect(null),
+    () => this.#fixedRun === null && this.following.checked,
+  );
   #node = null;
   #statusText = "Connecting…"; // the status line while connected
   #end = null; // the stream's last event
@@ -81,6 +83,7 @@ export class Log {
     this.#abortController?.abort();
     this.#load = null;
     this.#resizes.disconnect();
+    this.#follower.stop();
     this.search.stop();
   }
 
@@ -99,14 +102,14 @@ export class Log {
     this.list.refreshTimes();
   }
 
-  /** Switch to the job's newest run, if it is another one and the shown run has ended. */
+  /** Move on to a run that has started, unless the reader has chosen another or has stopped following. */
   followRun(run) {
-    if (this.#fixedRun !== null || !this.#end || !this.following.checked) return;
-    if (!run || run === this.#run) return;
-    const tries = run === this.#followed.run ? this.#followed.tries : 0;
-    if (tries >= MAX_FOLLOW_TRIES || (tries && performance.now() < this.#followed.at + FOLLOW_AGAIN_MS)) return;
-    this.#followed = { run, tries: tries + 1, at: performance.now() };
-    this.#connect(null);
+    if (run) this.#follower.noteRun(run);
+  }
+
+  /** Like `followRun`, for the newest run in a job's entry. */
+  followJob(job) {
+    this.#follower.noteJob(job);
   }
 
   /** Scroll to a line of the list, or fetch the line with this `number` and the lines around it. */
@@ -162,6 +165,7 @@ export class Log {
       this.#hasGap ||= Boolean(payload.hint);
       this.#showHints(payload.hint);
       this.#flush();
+      this.#follower.noteEnd();
       return "stop";
     }
     return null;
@@ -179,6 +183,7 @@ export class Log {
       this.pages = new LogPages(this.#api, this.#name, run);
     }
     this.#run = run;
+    this.#follower.noteShown(run, startedAt);
     this.link.hidden = !run;
     this.link.href = formatAddress(`#/jobs/job/${encodeURIComponent(this.#name)}/log/${encodeURIComponent(run)}`);
     this.#node = node;
@@ -285,6 +290,7 @@ export class Log {
   #showEnd() {
     this.following.checked = true;
     this.#load = null;
+    if (this.#follower.follow()) return;
     // The stream of a long run that is still active may lag far behind.
     if (this.#end ? this.#showsEnd : this.isWhole) this.#scrollToEnd();
     else this.#connect(this.#run);
