@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from urllib.parse import quote
+from zoneinfo import ZoneInfo
 
 import pytest
 from playwright.sync_api import expect
@@ -198,6 +199,39 @@ def test_rerun_all_waits_for_a_repair_that_is_under_way(tmp_path_factory, free_p
         page.close()  # It would outlive its node.
 
 
+def test_a_chain_under_repair_runs_and_waits(tmp_path_factory, free_ports, tmp_path, open_page):
+    night = (datetime.now(ZoneInfo("Etc/GMT+8")) - timedelta(hours=12)).replace(second=0, microsecond=0)
+    timing = {"schedule": f"{night:%M %H} * * *", "timezone": "Etc/GMT+8"}
+    jobs = [
+        {"name": "extract", "command": f"test -e {tmp_path}/mended", "onMissed": "run-all"},
+        {"name": "transform", "command": f"until test -e {tmp_path}/end; do sleep 0.1; done", "after": "extract"},
+        {"name": "load", "after": "transform"},
+    ]
+    with running_daemons(tmp_path_factory, free_ports) as start:
+        node = start(*(job | timing for job in jobs), state={"path": f"{tmp_path}/state"})
+        node.wait_until_ready()
+        node.request("POST", "jobs/extract/rerun", {"force": True})
+        node.wait_for("jobs/load", lambda job: job and job.get("undone"))
+        page = open_page(f"{node.url}#/timeline")
+        cell = page.locator('[data-job="extract"] .f-failed')
+        expect(cell).to_have_attribute("title", re.compile(rf"UTC \(.*{night:%H:%M} GMT-8\): failed"))
+        page.goto(f"{node.url}#/incidents")
+        page.locator('[data-name="extract"]').get_by_role("button", name="Rerun").click()
+        expect(page.get_by_role("dialog")).to_contain_text("This runs again")
+        (tmp_path / "mended").touch()
+        node.request("POST", "jobs/extract/rerun")  # A colleague is quicker.
+        card = page.locator('.run[data-name="transform"]')
+        expect(card.locator(".subject")).to_have_text(re.compile("^transform running .* Waiting: load.$"))
+        confirm(page, "Rerun")
+        expect(page.locator("#toasts")).to_contain_text(re.compile("Nothing was rerun.* extract for .* has succeeded"))
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        expect(page.locator("p.big")).to_have_text("2 to repair (2 in progress)")
+        expect(page.get_by_role("button", name="Rerun")).to_have_count(0)
+        (tmp_path / "end").touch()
+        expect(page.locator("p.big")).to_have_text("Nothing to repair.")
+        page.close()  # It would outlive its node.
+
+
 def test_a_confirmation_is_for_the_child_and_never_its_parent(tmp_path_factory, free_ports, tmp_path, open_page):
     night = (datetime.now(UTC) - timedelta(hours=12)).replace(second=0, microsecond=0)
     jobs = [
@@ -240,6 +274,8 @@ def test_an_incident_is_dismissed_with_a_reason(nights, open_page):
     expect(card).to_have_count(0)
     page.get_by_role("link", name="Timeline").click()
     expect(nights.find_cell(page, "lost-mail")).to_have_class("fate f-spared")
+    cause = f"skipped: lost-invoice was dismissed by anonymous: {HOSTILE}"
+    expect(nights.find_cell(page, "lost-mail")).to_have_attribute("title", f"{nights.label}: {cause}")
     nights.find_cell(page, "lost-invoice").click()
     occurrence = page.get_by_role("group", name="This occurrence")
     expect(occurrence).to_contain_text(f"Dismissed by anonymous: {HOSTILE}.")

@@ -73,10 +73,21 @@ export function formatZone(at) {
 
 /** Return a scheduled time, followed by the time in the job's `zone` if that differs. */
 export function renderDue(at, zone) {
+  const own = noteOwnTime(at, zone);
+  return own ? h("span", {}, renderTime(at), renderDim(own)) : renderTime(at);
+}
+
+/** Like `renderDue`, but as text. */
+export function formatDue(at, zone) {
+  return `${formatTime(at)}${noteOwnTime(at, zone)}`;
+}
+
+/** Return the time in the job's `zone` in brackets, or "". It has its date if that is another day. */
+function noteOwnTime(at, zone) {
   const own = formatInZone(at, zone);
-  if (!own) return renderTime(at);
+  if (!own) return "";
   const isSameDay = own.slice(0, 10) === formatTime(at).slice(0, 10);
-  return h("span", {}, renderTime(at), renderDim(` (${isSameDay ? own.slice(11) : own})`));
+  return ` (${isSameDay ? own.slice(11) : own})`;
 }
 
 /** Format a scheduled time in `zone`. Return null if the page's zone has the same time, or the browser lacks `zone`. */

@@ -102,6 +102,7 @@ export class Accounts {
       this.#accounts.set(job.name, {
         ...addCounts([...cells.values()]),
         cells,
+        timezone: own[0]?.timezone,
         history: isWhole ? own.find((entry) => entry.history?.begins)?.history : old.history,
         problems,
         settled: [...mergeCells([...kept, ...pieces.filter((piece) => piece.start < next)]).values()],

@@ -1,7 +1,7 @@
 // The parts of the timeline's grid: the order of its rows, its cells, its column headings and its legend.
 
 import { h, renderHidden, renderIcon } from "../dom.js";
-import { compareNames, formatTime, formatWeekday } from "../format.js";
+import { compareNames, formatDue, formatTime, formatWeekday } from "../format.js";
 import { getDate } from "./periods.js";
 
 /** The icon and the legend's text for each look of a cell. */
@@ -105,7 +105,7 @@ export function renderCell(account, index, start) {
   const { due, node, text, scheduled_at: at } = cell;
   const [fate, count] = chooseFate(cell);
   const counts = listCounts(cell).map(([, words]) => words);
-  const lines = [`${formatTime(at)}${node ? ` on ${node}` : ""}: ${text}`, due > 1 && counts.join(", ")];
+  const lines = [`${formatDue(at, account.timezone)}${node ? ` on ${node}` : ""}: ${text}`, due > 1 && counts.join(", ")];
   if (cell.repaired) lines.push(due > 1 ? `${cell.repaired} after a repair` : "after a repair");
   if (fate === "recovered" && due === 1) lines.push("a later run made up for it");
   // The node counts no occurrence from before its restart, although some may have been due.

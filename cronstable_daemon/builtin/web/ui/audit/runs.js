@@ -4,6 +4,7 @@ import { parseAddress, setOptions } from "../address.js";
 import { h, renderButton, renderLink, renderTable, setText, updateTree } from "../dom.js";
 import {
   formatCount,
+  formatDue,
   formatDuration,
   formatTime,
   formatZone,
@@ -203,7 +204,7 @@ export class RunsView {
     const key = run ?? [job, row.node, due, row.finished_at].join(" ");
     const facts = [
       row.skipped_count > 1 && `${row.skipped_count} occurrences until ${formatTime(row.skipped_until)}`,
-      due && Math.abs(Date.parse(at) - Date.parse(due)) >= 60_000 && `for ${formatTime(due)}`,
+      due && Math.abs(Date.parse(at) - Date.parse(due)) >= 60_000 && `for ${formatDue(due, this.#model.jobs.get(job)?.timezone)}`,
       nameAttempt(row) ?? (row.trigger === "manual" && !row.started_by && "manual"),
       ...listPeople(row),
     ];

@@ -3,6 +3,8 @@
 import { nameSome } from "../dialogs.js";
 import { h, renderButton, renderDim, renderHint } from "../dom.js";
 import { capitalize, formatCount, renderDue } from "../format.js";
+import { findProgress } from "../incidents/progress.js";
+import { renderChip } from "../table.js";
 
 /** Render the `series` of a job, and say how many occurrences the node has left off its list.
  *
@@ -21,7 +23,9 @@ export function renderSeriesList(job, series, model, actions, cause) {
 export function renderSeries(series, model, actions, { cause = null, isOpen = false, isMadeUp = false }) {
   const { job, node, first, last, count, text, timezone, blocked_by: root, repair, run_id: run } = series;
   const times = count > 1 ? [`${count} times, `, renderDue(first, timezone), " to ", renderDue(last, timezone)] : null;
-  const blocked = listBlocked(series, model);
+  const blocked = isOpen ? listBlocked(series, model) : []; // A card names them in its first line.
+  const progress = findProgress(model.jobs.get(job), series);
+  const mayAct = model.rights.mayControl && !progress?.hasFirst; // Each button begins with the first occurrence.
   // The repair of a child may be that of its ancestor, which is then the job to check.
   const subject = repair.job === job ? "It" : repair.job;
   const facts = [
@@ -40,17 +44,21 @@ export function renderSeries(series, model, actions, { cause = null, isOpen = fa
     h(
       "div",
       {},
-      h("p", {}, when),
+      h("p", {}, when, progress && renderProgress(progress, count)),
       h("p", { class: "dim" }, facts.filter(Boolean).join(" ")),
-      !isOpen && count > 1 && !model.needsOtherTeam(series) && h("code", { class: "block" }, repair.command),
+      !isOpen && count > 1 && !progress && !model.needsOtherTeam(series) && h("code", { class: "block" }, repair.command),
     ),
     h(
       "div",
-      { class: "buttons", data: { key: `${model.rights.mayControl} ${isMadeUp}` } },
-      model.rights.mayControl && renderRepairs(series, model, actions, isMadeUp),
+      { class: "buttons", data: { key: `${mayAct} ${isMadeUp}` } },
+      mayAct && renderRepairs(series, model, actions, isMadeUp),
       !isOpen && renderButton("log", run ? "Output" : "Why", open, { quiet: true }),
     ),
   );
+}
+
+function renderProgress({ state, count }, total) {
+  return [" ", renderChip(state), total > 1 && renderDim(` ${count} of ${total} in progress`)];
 }
 
 /** Return the buttons of a series. A manual run does not reach another node, so a link stands for it. */
@@ -77,7 +85,7 @@ function renderRepairs(series, model, actions, isMadeUp) {
 }
 
 /** Return the jobs that a series blocks. GET /audit may name them, and else their own entries do. */
-export function listBlocked({ job, first, last, blocks }, model) {
+function listBlocked({ job, first, last, blocks }, model) {
   const isForSeries = ({ blocked_by: root }) =>
     root?.job === job && first <= root.scheduled_at && root.scheduled_at <= last;
   const found = model.listDescendants(job, (child) => child.undone?.series.some(isForSeries));

@@ -1,48 +1,75 @@
 // The lines of one incident, and the buttons that end it.
 
-import { listBlocked, renderSeriesList } from "../audit/undone.js";
+import { renderSeriesList } from "../audit/undone.js";
 import { nameSome } from "../dialogs.js";
 import { h, renderButton, renderDim, renderHint, renderLink, renderMessage } from "../dom.js";
-import { capitalize, getLongEnd, renderTime } from "../format.js";
-import { describeProgress, describeRetry } from "../health.js";
+import { capitalize, getLongEnd, renderDue, renderTime } from "../format.js";
+import { describeProgress, describeRetry, describeWait } from "../health.js";
 import { renderError } from "../log/errors.js";
 import { describeNextRun, renderChip, renderHandle } from "../table.js";
+import { sumCounts } from "./shares.js";
 
 /** Return a job's line. A group's heading has the cause, and an open card has the details below this line. */
 export function renderSubject(incident, model, actions, { isGrouped, isOpen, sharesTime }) {
-  const { name, job, last, cause, series, count, isUndone } = incident;
-  const progress = !isOpen && cause !== "stuck" && (job.running_on ? "running" : job.retry && "retrying");
-  const blocked = isOpen && series.length ? [] : listBlockedJobs(incident, model);
-  const hasTimeBelow = isOpen && series.length > 0 && (isUndone || count === "1");
-  const where = job.runs_source && last.node && !last.missed && !isGrouped && ` on ${last.node}`;
+  const { name, job, last, cause, series, count, progress } = incident;
+  const activity = !isOpen && nameActivity(incident);
+  const hasTimeBelow = isOpen && !progress && series.length > 0 && count === "1";
+  const hasNode = job.runs_source && last.node && !last.missed && !progress;
+  const where = hasNode && !isGrouped && ` on ${last.node}`;
   return h(
     "p",
     { class: "subject" },
     renderLink(name, () => actions.show(name, "log")),
-    !isGrouped && [" ", h("b", { class: "error" }, cause)],
-    progress && [" ", renderChip(progress)],
+    !isGrouped && [" ", progress ? renderChip(progress.state) : h("b", { class: "error" }, cause)],
+    activity && [" ", renderChip(activity)],
     !hasTimeBelow && !sharesTime && [" ", renderDim(describeTimes(incident), where)],
-    blocked.length > 0 && [" ", h("span", {}, `Blocks ${nameSome(blocked)}.`)],
+    renderChildren(incident, model),
   );
 }
 
+/** Return the word for a run or a retry that goes on beside the trouble, or null. */
+function nameActivity({ job, cause, progress }) {
+  if (progress || cause === "stuck") return null;
+  if (job.running_on) return "running";
+  return job.retry ? "retrying" : null;
+}
+
 /** Say when an incident has happened, and how often. */
-export function describeTimes({ last, since, count, series }) {
-  if (series.length) return count === "1" ? renderTime(since) : [`${count} to repair since `, renderTime(since)];
+export function describeTimes({ job, last, since, count, series }) {
+  const renderOwn = (at) => renderDue(at, job.timezone);
+  if (series.length) return count === "1" ? renderOwn(since) : [`${count} to repair since `, renderOwn(since)];
+  if (job.to_repair > 1 && job.nodes) return [`${job.to_repair} nodes to repair, since `, renderTime(since)];
   if (last.skipped_count > 1) return [`${last.skipped_count} times since `, renderTime(since)];
-  if (count === "1") return renderTime(last.scheduled_at ?? since);
+  if (count === "1") return last.scheduled_at ? renderOwn(last.scheduled_at) : renderTime(since);
   // The failures in a row may all be reruns, whose times say nothing about the work that is owed.
-  if (last.scheduled_at < since) return [renderTime(last.scheduled_at), `, ${count} runs in a row`];
+  if (last.scheduled_at < since) return [renderOwn(last.scheduled_at), `, ${count} runs in a row`];
   return [`${count} runs in a row since `, renderTime(since)];
 }
 
-function listBlockedJobs({ name, series }, model) {
-  if (!series.length) return model.listDescendants(name, (child) => child.health === "blocked");
-  return [...new Set(series.flatMap((each) => listBlocked(each, model)))];
+/** Name the descendants whose work the row includes: those that wait for its rerun, and those that it blocks. */
+function renderChildren({ name, series, children }, model) {
+  const waiting = children.filter(({ isWaiting }) => isWaiting);
+  const blocked = children.filter(({ isWaiting }) => !isWaiting);
+  if (!series.length && !children.length) {
+    // A child that owes nothing yet, or has a row of its own, is blocked too.
+    const names = model.listDescendants(name, (child) => child.health === "blocked");
+    blocked.push(...names.map((each) => ({ name: each, count: 1 })));
+  }
+  return [
+    waiting.length > 0 && [" ", h("span", {}, `Waiting: ${nameChildren(waiting)}.`)],
+    blocked.length > 0 && [" ", h("span", {}, `Blocks ${nameChildren(blocked)}.`)],
+  ];
+}
+
+function nameChildren(children) {
+  const total = sumCounts(children);
+  if (total === children.length) return nameSome(children.map(({ name }) => name));
+  return `${total} occurrences: ${nameSome(children.map(({ name, count }) => `${name} (${count})`))}`;
 }
 
 /** Return the lines of an open card, below its error. If the job is undone, its latest run is not the trouble. */
-export function renderBody({ job, last, cause, series, isUndone }, model, actions, isGrouped) {
+export function renderBody({ job, last, cause, series, isUndone, progress }, model, actions, isGrouped) {
+  if (progress) return renderRepair(job, progress, actions);
   const seriesList = series.length > 0 && renderSeriesList(job, series, model, actions, cause);
   if (isUndone) return [seriesList];
   const reason = last.skip_reason && model.explainReason(last.skip_reason, last.skip_detail);
@@ -56,6 +83,20 @@ export function renderBody({ job, last, cause, series, isUndone }, model, action
     seriesList,
     renderButtons(job, series, model, actions),
   ];
+}
+
+/** Return the lines of a repair that runs or waits. The node would refuse another rerun of it. */
+function renderRepair(job, { state, attempt }, actions) {
+  if (state === "waiting") return [renderHint(describeWaiting(job, attempt))];
+  const output = renderButton("log", "Output", () => actions.show(job.name, "log", attempt.run_id));
+  return [
+    renderHint(`Running ${describeProgress({ ...job, running_on: [attempt] })}.`),
+    h("div", { class: "buttons", data: { run: attempt.run_id } }, output),
+  ];
+}
+
+function describeWaiting(job, attempt) {
+  return `${capitalize(attempt.detail)} (${describeWait(attempt, job.runs_source)}).`;
 }
 
 /** Return the buttons for a job's latest failure. An undone series that includes it has its own. */

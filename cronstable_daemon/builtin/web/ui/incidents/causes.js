@@ -8,7 +8,7 @@ const MAX_CAUSES = 3;
 
 /** Return a list item for each of the largest `groups` of incidents, and one for the rest. */
 export function renderCauses(groups, model, actions) {
-  const needsRepair = ({ job }) => job.to_repair > 0; // a pending retry needs nobody yet
+  const needsRepair = ({ job, progress }) => job.to_repair > 0 && !progress; // a retry or a rerun needs nobody yet
   const shown = groups
     .map((group) => group.filter(needsRepair))
     .filter((group) => group.length)
@@ -26,7 +26,8 @@ export function renderCauses(groups, model, actions) {
     const content = [h("b", {}, subject), ` ${cause}`, when, error];
     return h("li", {}, renderLink(h("span", {}, content), open, { data: { key: subject } }));
   };
-  const rest = model.incidents.filter((job) => job.to_repair).length - shown.flat().length;
+  const inProgress = groups.flat().filter(({ progress }) => progress);
+  const rest = model.incidents.filter((job) => job.to_repair).length - inProgress.length - shown.flat().length;
   const more =
     rest > 0 &&
     h("li", { class: "dim" }, renderLink(`and ${formatCount(rest, "more job")}`, showAll, { data: { key: "" } }));

@@ -1,6 +1,8 @@
 // What the page knows of an incident: its cause, and the incidents with the same error.
 
 import { compareNames, getRowTime, getShortEnd, getWord } from "../format.js";
+import { findWholeProgress } from "./progress.js";
+import { sumCounts } from "./shares.js";
 
 const MAX_STREAK = 1000; // the node stops counting here
 const MAX_COMPARED_LENGTH = 500;
@@ -8,23 +10,31 @@ const MAX_COMPARED_LENGTH = 500;
 const INCIDENTAL = /\d{4}-\d\d-\d\dT?|\d\d:\d\d:\d\d([.,]\d+)?|[\d.]+ ?m?s\b|\b(0x)?[\da-f][\da-f-]{7,}\b|\[\d+\]/g;
 const WORD_END = /([\s,;='"()[\]]|:(?=\s))/;
 
-/** Return the incident of a job and its undone `series`. */
-export function createIncident(job, series, output) {
+/** Return the incident of a job, from its own undone `series` and its `share` of `shareWork`. */
+export function createIncident(job, series, share, output) {
   const isUndone = job.health === "undone" || !job.incident;
-  const facts = isUndone
-    ? describeUndone(series)
-    : { ...describeFailure(job), ...(series.length && countOwed(series)) };
-  return { name: job.name, job, series, isUndone, ...facts, output: facts.last.run_id ? output : null };
+  const facts = isUndone ? describeUndone(series) : describeFailure(job);
+  // A job that needs each occurrence is described by those that it owes, and not by the times of their reruns.
+  if (series.length) Object.assign(facts, { since: series[0].first, count: `${share.count}` });
+  const progress = findRepair(job, series, share);
+  // The old error would say that nothing is being done.
+  if (progress) Object.assign(facts, { cause: progress.state, last: { ...facts.last, run_id: null } });
+  const children = share?.children ?? [];
+  const ownOutput = facts.last.run_id ? output : null;
+  return { name: job.name, job, series, children, isUndone, progress, ...facts, output: ownOutput };
+}
+
+/** Return the progress of a row's repair, or null if some of the row's work still needs a person. */
+function findRepair(job, series, share) {
+  if (job.health === "stuck" || job.retry) return null;
+  const listed = series.length ? series : [job.next_repair].filter(Boolean);
+  const owed = series.length ? share.count : job.to_repair;
+  return sumCounts(listed) < owed ? null : findWholeProgress(job, listed);
 }
 
 function describeUndone(series) {
   const [{ text, run_id: run, ran_on: node }] = series;
-  return { last: { run_id: run, node, finished_at: series.at(-1).last }, cause: text, ...countOwed(series) };
-}
-
-/** A job that needs each occurrence is described by those that it owes, and not by the times of their reruns. */
-function countOwed(series) {
-  return { since: series[0].first, count: `${series.reduce((sum, each) => sum + each.count, 0)}` };
+  return { last: { run_id: run, node, finished_at: series.at(-1).last }, cause: text };
 }
 
 function describeFailure({ incident: last, failure_streak: failures }) {

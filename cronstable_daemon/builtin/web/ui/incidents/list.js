@@ -6,6 +6,7 @@ import { renderError } from "../log/errors.js";
 import { Selection } from "../selection.js";
 import { describeTimes, renderBody, renderErrorLine, renderSubject } from "./card.js";
 import { findSharedError, identifyError } from "./facts.js";
+import { countInProgress } from "./progress.js";
 
 const PHONE = "(max-width: 40rem)";
 const MAX_ALWAYS_OPEN = 3; // with more groups and cards, the cards on a phone begin closed
@@ -59,7 +60,8 @@ export class IncidentList {
 
   #canRerunTogether(jobs) {
     const own = jobs.filter((job) => !job.next_repair || this.#model.mayRepair(job.next_repair));
-    return this.#model.rights.mayControl && own.reduce((sum, job) => sum + (job.to_repair ?? 0), 0) > 1;
+    const countIdle = (job) => (job.to_repair ?? 0) - countInProgress(job);
+    return this.#model.rights.mayControl && own.reduce((sum, job) => sum + countIdle(job), 0) > 1;
   }
 
   #canConfirmTogether(jobs) {
@@ -100,8 +102,8 @@ export class IncidentList {
   }
 
   #drawGroup({ key, members, newcomers, isOffered }) {
-    const [names, { cause }, error] = [listNames(members), members[0], findSharedError(members)];
-    const group = this.#groups.get(key) ?? h("li", { class: "bad group" }, h("header"), h("ol"));
+    const [names, { cause, progress }, error] = [listNames(members), members[0], findSharedError(members)];
+    const group = this.#groups.get(key) ?? h("li", { class: `${progress ? "run" : "bad"} group` }, h("header"), h("ol"));
     const look = { class: "primary", data: { key: JSON.stringify(names) } };
     const time = haveOneTime(members) && renderDim(describeTimes(members[0]));
     const addNewcomers = () => {
@@ -129,8 +131,8 @@ export class IncidentList {
 
   /** Update a card line by line, so that a countdown does not replace a button or selected text. */
   #drawCard(incident, { isGrouped, sharesTime, sharedError }) {
-    const { name, last, output, isUndone } = incident;
-    const card = this.#cards.get(name) ?? h("li", { class: "bad", data: { name } });
+    const { name, last, output, isUndone, progress } = incident;
+    const card = this.#cards.get(name) ?? h("li", { data: { name } });
     const hasRoom = this.#lists.length <= MAX_ALWAYS_OPEN || !matchMedia(PHONE).matches;
     const isOpen = this.#isOpen.get(name) ?? (hasRoom && !isGrouped);
     const toggle = () => {
@@ -154,6 +156,8 @@ export class IncidentList {
     const body = isOpen ? renderBody(incident, this.#model, this.#actions, isGrouped) : [];
     updateChildren(card, [head, error, ...body].filter(Boolean));
     card.classList.toggle("closed", !isOpen);
+    card.classList.toggle("bad", !progress);
+    card.classList.toggle("run", Boolean(progress));
     for (const box of card.querySelectorAll("input")) box.checked = this.#selection.has(name);
     return card;
   }

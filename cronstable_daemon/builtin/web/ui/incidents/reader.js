@@ -3,6 +3,7 @@
 import { now } from "../format.js";
 import { fetchOutput } from "../log/errors.js";
 import { createIncident, groupIncidents } from "./facts.js";
+import { shareWork } from "./shares.js";
 
 export const READ_AT_FIRST = 100; // each incident costs a request
 const DRAW_DELAY_MS = 250;
@@ -27,8 +28,10 @@ export class IncidentReader {
   listGroups(view, redraw, limit = READ_AT_FIRST) {
     const { seesOnlyState } = this.#model.rights;
     const findOutput = (job) => (seesOnlyState ? HIDDEN_OUTPUT : this.#outputs.get(job.name));
+    const listOwn = (job) => this.#model.listUndone(job);
+    const shares = shareWork(this.#model.listTagged(), listOwn);
     const incidents = this.#model.incidents
-      .map((job) => createIncident(job, this.#model.listUndone(job), findOutput(job)))
+      .map((job) => createIncident(job, listOwn(job), shares.get(job.name), findOutput(job)))
       .sort((a, b) => Date.parse(b.since) - Date.parse(a.since))
       .slice(0, limit);
     if (!seesOnlyState) this.#read(incidents, view, redraw);

@@ -6,8 +6,9 @@ import { formatTime, getLongEnd, now } from "../format.js";
 const MAX_LINES = 60;
 
 /** Return the first line of the list. `count` is what is to repair, and `summary` the answer of GET /summary. */
-export function summarize(count, summary) {
-  return count ? `${count} to repair` : describeEmpty(summary ?? {});
+export function summarize(count, summary, inProgress = 0) {
+  if (!count) return describeEmpty(summary ?? {});
+  return inProgress ? `${count} to repair (${inProgress} in progress)` : `${count} to repair`;
 }
 
 function describeEmpty({ runs, nodes }) {

@@ -3,6 +3,7 @@
 import { showDialog } from "../dialogs.js";
 import { h, renderButton, setText } from "../dom.js";
 import { IncidentList } from "./list.js";
+import { countInProgress } from "./progress.js";
 import { READ_AT_FIRST } from "./reader.js";
 import { formatMarkdown, summarize } from "./summary.js";
 
@@ -53,7 +54,8 @@ export class IncidentsView {
     const { summary, incidents } = this.#model;
     const groups = this.#reader.listGroups(this.list.element, () => this.#draw(), this.#pages * READ_AT_FIRST);
     const shown = groups.slice(0, this.#pages * PAGE_SIZE);
-    setText(this.verdict, summarize(this.#model.countToRepair(), summary));
+    const inProgress = this.#model.listTagged().reduce((sum, job) => sum + countInProgress(job), 0);
+    setText(this.verdict, summarize(this.#model.countToRepair(), summary, inProgress));
     this.copy.hidden = !incidents.length;
     this.more.hidden = shown.flat().length === incidents.length;
     const isRead = groups.flat().every(({ last, output }) => output || !last.run_id);
