@@ -23,7 +23,8 @@ from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
 from cronstable_daemon.engine.memory.capture import LineBatch
 from cronstable_daemon.engine.memory.request import RunRequest
-from cronstable_daemon.engine.runs.command import RunTools, run_command
+from cronstable_daemon.engine.runs.command import RunTools
+from cronstable_daemon.engine.runs.command_run import CommandRun
 from cronstable_daemon.engine.runs.masking import SecretReader
 
 SPAWNS = 500
@@ -70,7 +71,7 @@ def _build_tools(sink: LineCounter) -> RunTools:
 async def _run(command: str | tuple[str, ...], tools: RunTools, **options: bool) -> RunRecord:
     job = Job("job", command, Schedule("* * * * *", ZoneInfo("UTC")), JobOptions(**options))  # type: ignore[arg-type]
     request = RunRequest(RunKey("run", "job", 60), job)
-    return await run_command(request, tools, on_started=lambda run: None, permit=lambda: None)
+    return await CommandRun(request, tools).execute(on_started=lambda run: None, permit=lambda: None)
 
 
 def _read_cpu_seconds() -> float:

@@ -194,6 +194,7 @@ def _list_service_loops(parts: Components) -> list[Step]:
     return [
         parts.deferred_ends.run,
         parts.run_lists.run,
+        parts.start_saver.run,
         parts.forgotten_period.run,
         parts.old_streams.run,
         parts.run_history.run,

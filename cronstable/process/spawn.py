@@ -26,7 +26,7 @@ from cronstable.process.exec_paths import ExecPaths
 from cronstable.process.libc import open_pidfd
 from cronstable.process.os_text import to_os_text
 from cronstable.process.plan_file import HELPER, PlanFile
-from cronstable.process.posix_spawn import prepare_launch, start_process
+from cronstable.process.posix_spawn import Launch, prepare_launch, start_process
 from cronstable.process.process_scan import ProcessScanner, make_pipe_mark, make_run_mark
 from cronstable.process.process_tree import ProcessTree, SessionTree
 from cronstable.process.user import ProcessUser
@@ -57,6 +57,7 @@ class SpawnSpec(Struct, frozen=True):
     """A command to start, with its complete environment.
 
     The process inherits the daemon's streams unless captured, and its ``cwd`` and ``identity`` if those are None.
+    ``launch`` can hold the result of ``encode``, so that the start need not compute it.
     """
 
     argv: tuple[str, ...]
@@ -65,6 +66,11 @@ class SpawnSpec(Struct, frozen=True):
     capture_stdout: bool = False
     capture_stderr: bool = False
     identity: ProcessUser | None = None
+    launch: Launch | None = None
+
+    def encode(self) -> Launch:
+        """Return the command in the form of the system call."""
+        return self.launch or prepare_launch(tuple(map(to_os_text, self.argv)), self.env, self.cwd)
 
 
 class Process(Protocol):
@@ -186,13 +192,12 @@ class PosixSpawner:
         """Choose the cheapest way that is safe. The exec helper can do any start, and explains a user's failure."""
         if self.may_hang(spec):
             return _start_helper(spec, start)
-        launch = prepare_launch(tuple(map(to_os_text, spec.argv)), spec.env, spec.cwd)
         user = spec.identity
         if user is None:
-            return start(launch), None
+            return start(spec.encode()), None
         with contextlib.suppress(OSError, ValueError):
             if user.is_current():
-                return start(launch), None
+                return start(spec.encode()), None
             command = setpriv.make_command(user)
             if self._has_worked(command) and (script := setpriv.make_script(spec.argv, spec.env, spec.cwd)):
                 return _start_script(command, script, _select_run_variables(spec.env), start)

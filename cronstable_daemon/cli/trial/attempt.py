@@ -166,7 +166,7 @@ class Trial:
         record = make_unstarted_row(run.key, Outcome.UNKNOWN, at=run.at, reason="the run may still be going")
         with anyio.CancelScope() as waiting:
             await self._tasks.start(self._stop_on_signals, waiting)
-            record = await runners.execute(self._request, partial(self._active.set_started, run), lambda: None)
+            record = await runners.plan(self._request)(partial(self._active.set_started, run), lambda: None)
             self._observers.notify(RunObserver.on_ended, run.job, run.key, record)
             if (remote := self._remote.take(run.key.run_id)) is not None and remote.handle and not remote.is_lost:
                 await remote.runner.discard_output(remote.handle)

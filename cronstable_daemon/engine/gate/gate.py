@@ -136,7 +136,7 @@ class Gate:
         A new job key that can prevent a start gets its check here. Every path to a start calls this method.
         """
         job = attempt.job
-        if not _has_conditions(attempt):
+        if not has_conditions(attempt):
             return None
         if self._history.is_in_doubt(job.name):
             return _HOLD_UNKNOWN
@@ -147,7 +147,7 @@ class Gate:
 
     async def confirm_conditions(self, attempt: Attempt, key: RunKey) -> Decision | None:
         """Act like ``check_conditions``, after a short wait for the rows that other nodes may have stored."""
-        if not _has_conditions(attempt):
+        if not has_conditions(attempt):
             return None
         is_current = await self._history.wait_current(attempt.job, key)
         return self.check_conditions(attempt) if is_current else _HOLD_UNKNOWN
@@ -243,7 +243,8 @@ class Gate:
             return False
 
 
-def _has_conditions(attempt: Attempt) -> bool:
+def has_conditions(attempt: Attempt) -> bool:
+    """Return True if a key of the job can prevent the attempt."""
     return CHECKS[attempt.cause].conditions and attempt.job.options.only_if_last_succeeded
 
 

@@ -70,6 +70,8 @@ class CheckpointStore(RunObserver):
         """The occurrences that this node has to catch up, by job, oldest first."""
         self.version = 0
         """Grows whenever ``backlog`` may have changed."""
+        self.starts = 0
+        """The number of starts that have advanced a checkpoint."""
 
     def keeps(self, job: Job) -> bool:
         """Return True if the job has a checkpoint of either kind."""
@@ -240,6 +242,8 @@ class CheckpointStore(RunObserver):
         is_progress = through is None or at > through
         if is_progress and (has_started or self._may_write(job)):
             self._set(job, replace(adopted.checkpoint, through=at))
+            if has_started:
+                self.starts += 1
 
     def _may_write(self, job: Job) -> bool:
         """Return True if the checkpoint is this node's alone, or if this node owns the job."""

@@ -231,6 +231,19 @@ class DueQueue:
         """The earliest time at which an occurrence may be due, or None."""
         return self._heap[0][0] if self._heap else None
 
+    def list_next_jobs(self) -> list[Job]:
+        """Return the jobs that are due at ``next_at``, in the order of their starts."""
+        first = self.next_at
+        found = []
+        # The earliest times are at the top of the heap, so the search ends at any later one.
+        places = [0]
+        while places:
+            place = places.pop()
+            if place < len(self._heap) and self._heap[place][0] == first:
+                found.append(self._heap[place])
+                places += (2 * place + 1, 2 * place + 2)
+        return [self._entries[name].job for _, _, name in sorted(found)]
+
     def get_next_occurrences(self) -> Mapping[str, EpochSeconds | None]:
         """Return each scheduled job's next occurrence. The same object is returned until a time changes."""
         if self._view is None:

@@ -15,9 +15,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.model.clock import Clock, Instant, Seconds
-from cronstable.model.end_cause import EndCause, EndKind
 from cronstable.model.job import only_shows_stdout
-from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunRecord
+from cronstable.model.runs import LiveRun
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads
 from cronstable.process.process_tree import kill, terminate
@@ -29,8 +28,6 @@ from cronstable_daemon.engine.runs.line_relay import LineRelay
 from cronstable_daemon.engine.runs.masking import MaskedRelay, RunMask, SecretReader
 from cronstable_daemon.engine.runs.prepare import add_date, needs_lookups, prepare, select_inherited
 from cronstable_daemon.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner, OnStuck
-from cronstable_daemon.engine.runs.rules.outcome import make_timeout_cause
-from cronstable_daemon.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable_daemon.model.log_fields import about_run
 from cronstable_daemon.system.standard_stream import StandardStream
 
@@ -46,7 +43,7 @@ START_TIMEOUT: Final[Seconds] = 300.0
 NICE: Final = MappingProxyType({"idle": 19, "below-normal": 10, "above-normal": -5, "high": -10})
 """The nice value of each ``priority``. ``normal`` inherits the daemon's value."""
 
-_EXIT_CODE_LOST: Final = RunEnd(1, "the exit code is unknown, because other code in the daemon reaped the process")
+EXIT_CODE_LOST: Final = RunEnd(1, "the exit code is unknown, because other code in the daemon reaped the process")
 
 
 class RunTools(Struct, frozen=True):
@@ -68,83 +65,19 @@ class RunTools(Struct, frozen=True):
     helper_starts: HelperStartLimiter = field(default_factory=HelperStartLimiter)
 
 
-class _CancelledBeforeSpawn(Exception):
-    pass
-
-
-async def run_command(
-    request: RunRequest, tools: RunTools, on_started: Callable[[LiveRun], None], permit: Callable[[], None]
-) -> RunRecord:
-    """Run a job's command once and return the record. Failures of the command are recorded, not raised.
-
-    ``on_started`` is called when the process runs. An exception from ``permit`` prevents the spawn and propagates.
-    Cancelling this coroutine kills all processes of the run.
-    """
-    job = request.job
-    cancellation = request.cancellation
-    timeout = request.job.options.execution_timeout
-
-    def before_spawn() -> None:
-        if cancellation.requested:
-            raise _CancelledBeforeSpawn
-        permit()
-
-    def fail_launch(error: str) -> RunVerdict:
-        tools.log.error("job %s: launch failed: %s", job.name, error, extra=about_run(request.key))
-        return supervisor.judge(RunEnd(LAUNCH_FAILED), EndCause(EndKind.LAUNCH_FAILED, error))
-
-    def report_start(pid: int, at: float) -> None:
-        on_started(LiveRun(request.key, pid, at))
-
-    mask = tools.secrets.open(request)
-    runner = CommandRunner(request, tools, mask, before_spawn, report_start)
-    supervisor = RunSupervisor(
-        runner, request, tools.clock, tools.sink, mask, tools.log, cancel_nowait=runner.cancel_nowait
-    )
-    try:
-        handle = await runner.spawn(request.variables)
-        end = await supervisor.follow(handle, timeout)
-    except _CancelledBeforeSpawn:
-        result = RunVerdict(Outcome.CANCELLED, None, cancellation.cause)
-    except StartRefused as error:
-        result = fail_launch(str(error))
-    else:
-        end = None if end is _EXIT_CODE_LOST else end
-        if runner.start_error is not None:
-            result = fail_launch(runner.start_error)
-        elif runner.was_signalled and supervisor.timed_out:
-            detail = "" if runner.awaited is None else f", with no answer from {runner.awaited}"
-            result = supervisor.judge(RunEnd(EXECUTION_TIMEOUT), make_timeout_cause(timeout or 0, detail))
-        elif runner.was_signalled:
-            result = RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.cause)
-        elif end is None:
-            result = RunVerdict(Outcome.UNKNOWN, None, EndCause.parse(_EXIT_CODE_LOST.failure))
-        else:
-            result = supervisor.judge(end)
-    return supervisor.make_record(result, runner.started, runner.ended)
+class CancelledBeforeSpawn(Exception):
+    """The run was cancelled before it had a process."""
 
 
 class CommandRunner(GroupRunner):
-    """A ``Runner`` for one command. It is not durable: cancelling ``follow`` kills its processes.
+    """A ``Runner`` for one command. It is not durable: cancelling ``follow`` kills its processes."""
 
-    ``before_spawn`` is called with no await between it and the spawn, so its check of the lease cannot go stale.
-    ``on_started`` receives the pid and the wall time of the spawn.
-    """
-
-    def __init__(
-        self,
-        request: RunRequest,
-        tools: RunTools,
-        mask: RunMask,
-        before_spawn: Callable[[], None],
-        on_started: Callable[[int, float], None],
-    ) -> None:
+    def __init__(self, request: RunRequest, tools: RunTools, mask: RunMask) -> None:
         super().__init__(request, tools.clock, tools.log, tools.on_stuck)
         self._tools = tools
         self._mask = mask
         self._only_shows_stdout = only_shows_stdout(request.job.options)
-        self._before_spawn = before_spawn
-        self._on_started = on_started
+        self._planned: SpawnSpec | None = None
         self._process: Process | None = None
         self._piped: list[Stream] = []
         self._relayed: dict[Stream, StandardStream] = {}
@@ -156,25 +89,44 @@ class CommandRunner(GroupRunner):
         self.start_error: str | None = None
         """Why a start has failed after ``spawn`` has returned."""
 
+    async def plan(self) -> None:
+        """Do the work of ``spawn`` that can be done early, for the variables of the request.
+
+        Files and accounts are looked up at the start, so that a change counts until then.
+        """
+        if not needs_lookups(self._job.options):
+            spec = await self._prepare(self._request.variables)
+            self._planned = replace(spec, launch=spec.encode())
+
     async def start(self, request: StartRequest) -> str:
         """Spawn the command. Of the request, it needs only the variables."""
-        return await self.spawn(request.variables)
+        return await self.spawn(request.variables, permit=lambda: None, on_started=lambda run: None)
 
-    async def spawn(self, variables: Mapping[str, str]) -> str:
-        """Spawn the command, and return its pid as the handle."""
+    async def spawn(
+        self, variables: Mapping[str, str], permit: Callable[[], None], on_started: Callable[[LiveRun], None]
+    ) -> str:
+        """Spawn the command, and return its pid as the handle.
+
+        ``permit`` is called with no await between it and the spawn, so its check of the lease cannot go stale.
+        """
         try:
-            spec = await self._prepare(variables)
+            spec = self._planned or await self._prepare(variables)
+            self._planned = None  # A long run does not keep a copy of its environment.
             slots = await self._take_slot(spec)
             try:
-                return await self._spawn_now(self._choose_pipes(spec))
+                return await self._spawn_now(self._choose_pipes(spec), permit, on_started)
             finally:
                 if slots is not None:
                     slots.release()
         except SpawnFailed as error:
             raise StartRefused(str(error)) from error
 
-    async def _spawn_now(self, spec: SpawnSpec) -> str:
-        self._before_spawn()
+    async def _spawn_now(
+        self, spec: SpawnSpec, permit: Callable[[], None], on_started: Callable[[LiveRun], None]
+    ) -> str:
+        if self._request.cancellation.requested:
+            raise CancelledBeforeSpawn
+        permit()
         self.started = self._clock.now()
         process = self._process = self._tools.spawner.spawn(spec)
         try:
@@ -182,7 +134,7 @@ class CommandRunner(GroupRunner):
                 self._is_starting = True
                 with self._request.cancellation.scope():
                     await self._wait_started(process, QUICK_START)
-            self._on_started(process.pid, self.started.wall)
+            on_started(LiveRun(self._request.key, process.pid, self.started.wall))
             self._renice(process)
         except BaseException:
             await self._clean_up(process)
@@ -199,13 +151,13 @@ class CommandRunner(GroupRunner):
         with self._request.cancellation.scope():
             await slots.acquire()
             return slots
-        raise _CancelledBeforeSpawn
+        raise CancelledBeforeSpawn
 
     async def _prepare(self, variables: Mapping[str, str]) -> SpawnSpec:
         environ = add_date(select_inherited(self._job.options, self._tools.environ), self._request)
         with self._request.cancellation.scope() if needs_lookups(self._job.options) else nullcontext():
             return await prepare(self._job, variables, environ=environ, threads=self._tools.threads)
-        raise _CancelledBeforeSpawn
+        raise CancelledBeforeSpawn
 
     async def _wait_started(self, process: Process, timeout: Seconds) -> str | None:
         """Wait for the command's start. If it takes longer than ``timeout``, return what it waits for."""
@@ -316,7 +268,7 @@ class CommandRunner(GroupRunner):
                 if rest := masked.finish():
                     self._relayed[stream].write(rest, self._request.key)
             await self._clean_up(process)
-        return _EXIT_CODE_LOST if code is None else RunEnd(code)
+        return EXIT_CODE_LOST if code is None else RunEnd(code)
 
     def _keep_relaying(self, process: Process) -> None:
         """Move the relay of each stream that a background program still holds to a task that outlives the run."""

@@ -1,6 +1,7 @@
 """Passes each run to its job's runner."""
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Protocol
 
 from cronstable.model.end_cause import EndCause, EndKind
@@ -9,9 +10,16 @@ from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.errors import PluginError
 from cronstable.process.spawn import SpawnFailed
 from cronstable_daemon.engine.memory.request import RunRequest
-from cronstable_daemon.engine.runs.command import RunTools, run_command
+from cronstable_daemon.engine.runs.command import RunTools
+from cronstable_daemon.engine.runs.command_run import CommandRun
 from cronstable_daemon.engine.runs.remote_run import RemoteRuns
 from cronstable_daemon.engine.runs.runner_factories import RunnerFactories
+
+type Execute = Callable[[Callable[[LiveRun], None], Callable[[], None]], Awaitable[RunRecord]]
+"""Executes one run and returns its record.
+
+The first argument receives the started run. The second is called right before the start, and raises to prevent it.
+"""
 
 
 class DurableTracker(Protocol):
@@ -31,16 +39,19 @@ class RunExecutor:
         self._remote = remote
         self._durable = durable
 
-    def execute(
-        self, request: RunRequest, on_started: Callable[[LiveRun], None], permit: Callable[[], None]
-    ) -> Awaitable[RunRecord]:
-        """Execute one run and return its record.
-
-        ``permit`` is called right before the start, and raises to prevent it. ``on_started`` receives the started run.
-        """
+    def plan(self, request: RunRequest) -> Execute:
+        """Return what executes a run."""
         if request.job.runner is None:
-            return run_command(request, self._tools, on_started, permit)
-        return self._run_remotely(request, on_started, permit)
+            return CommandRun(request, self._tools).execute
+        return partial(self._run_remotely, request)
+
+    async def plan_ahead(self, request: RunRequest) -> Execute:
+        """Act like ``plan``, and prepare a command's spawn too. The result may be dropped."""
+        if request.job.runner is not None:
+            return self.plan(request)
+        run = CommandRun(request, self._tools)
+        await run.plan()
+        return run.execute
 
     async def _run_remotely(
         self, request: RunRequest, on_started: Callable[[LiveRun], None], permit: Callable[[], None]

@@ -1,7 +1,7 @@
 """Takes a run from its admission to the record of how it ended."""
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
@@ -21,13 +21,13 @@ from cronstable.model.rows import make_unknown_end_row, make_unstarted_row
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Params, RowKind, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.system import Ids
 from cronstable_daemon.engine.advisers import Advisers
-from cronstable_daemon.engine.gate.gate import Gate
+from cronstable_daemon.engine.gate.gate import Gate, has_conditions
 from cronstable_daemon.engine.memory.active import ActiveRun, ActiveRuns
 from cronstable_daemon.engine.memory.observer import Observers, RunObserver
 from cronstable_daemon.engine.memory.recent_output import RecentOutput
 from cronstable_daemon.engine.memory.request import RunRequest, build_variables
 from cronstable_daemon.engine.recorder import RunRecorder
-from cronstable_daemon.engine.runs.executor import RunExecutor
+from cronstable_daemon.engine.runs.executor import Execute, RunExecutor
 from cronstable_daemon.engine.runs.rules.outcome import mark_interruption
 from cronstable_daemon.engine.runs.rules.overlap import (
     REPLACE_GRACE,
@@ -81,6 +81,14 @@ class Adoption(Struct, frozen=True):
     is_watched: bool = False
 
 
+class _Plan(Struct, frozen=True):
+    """A run that is prepared before it is due. ``active`` is not in the table of active runs yet."""
+
+    attempt: Attempt
+    active: ActiveRun
+    execute: Execute
+
+
 class _Launch(Struct):
     """An attempt that has become an active run. ``decision`` is recorded once the run may start."""
 
@@ -89,6 +97,7 @@ class _Launch(Struct):
     decision: Decision
     claim: OwnClaim | None
     replaces: bool  # it ends the runs that are ahead of it
+    planned: Execute | None
 
 
 class Denied(Exception):
@@ -125,6 +134,34 @@ class Launcher:
     def __attrs_post_init__(self) -> None:
         self._notify = self._observers.notify
         self._secrets: dict[str, Params] = BoundedDict(SECRETS_KEPT)  # by the id of the manual run, for its retries
+        self._plans: dict[str, _Plan] = {}  # by job
+
+    async def plan_ahead(self, attempt: Attempt) -> None:
+        """Prepare the key, the date and the command of an attempt that is about to be launched without a claim.
+
+        This decides nothing, and no observer hears of it. Every check is left to ``launch`` and to the spawn.
+        """
+        active = self._make_active(attempt)
+        await self._add_date(active)
+        execute = await self._executor.plan_ahead(self._make_request(active, claim=None, added={}))
+        self._plans[attempt.job.name] = _Plan(attempt, active, execute)
+
+    def drop_plans(self) -> None:
+        """Forget the plans that no launch has taken."""
+        self._plans = {}
+
+    def _take_plan(self, attempt: Attempt) -> _Plan | None:
+        """Return the plan for this very attempt. A manual start or an edited job has none."""
+        plan = self._plans.get(attempt.job.name)
+        if plan is None or plan.attempt.job is not attempt.job:
+            return None
+        if (plan.attempt.cause, plan.attempt.scheduled_at) != (attempt.cause, attempt.scheduled_at):
+            return None
+        return self._plans.pop(attempt.job.name)
+
+    def _make_active(self, attempt: Attempt) -> ActiveRun:
+        key = attempt.make_key(attempt.run_id or self._ids.token(8))
+        return ActiveRun(attempt.job, key, self._clock.now().wall, attempt.first_run_id)
 
     def launch(self, attempt: Attempt, decision: Decision, claim: OwnClaim | None) -> Decision:
         """Make an active run of an attempt that ``decision`` allows. Return that decision, or the recorded refusal.
@@ -142,8 +179,12 @@ class Launcher:
             self._recorder.record(job, attempt.scheduled_at, refusal, rerun=attempt.rerun)
             attempt.finish(refusal)
             return refusal
-        key = attempt.make_key(attempt.run_id or self._ids.token(8))
-        active = ActiveRun(job, key, self._clock.now().wall, attempt.first_run_id)
+        if (plan := self._take_plan(attempt)) is None:
+            active, planned = self._make_active(attempt), None
+        else:
+            active, planned = plan.active, plan.execute
+            active.at = self._clock.now().wall
+        key = active.key
         if attempt.secrets:
             self._secrets[key.run_id] = attempt.secrets
         if isinstance(overlap, Replace | Enqueue):
@@ -154,7 +195,7 @@ class Launcher:
         if isinstance(overlap, Enqueue):
             queued = Decision(Verdict.DEFER, Reason.QUEUED, MappingProxyType({"behind": overlap.behind.key.run_id}))
             self._recorder.record(job, key.scheduled_at, queued, run_id=key.run_id, rerun=attempt.rerun)
-        launch = _Launch(active, attempt, decision, claim, replaces=isinstance(overlap, Replace))
+        launch = _Launch(active, attempt, decision, claim, replaces=isinstance(overlap, Replace), planned=planned)
         self._tasks.start_soon(self._run, launch)
         return decision
 
@@ -187,12 +228,16 @@ class Launcher:
         await self._check_store(launch)
         if launch.replaces:
             await self._replace(active)
-        await self._add_date(active)
+        if launch.planned is None:
+            await self._add_date(active)
         if self._slots.is_needed(active.job):
             await self._enter_slot(active)
-        request = self._make_request(active, launch.claim)
-        on_started = partial(self._active.set_started, active)
-        record = await self._executor.execute(request, on_started, partial(self._permit, launch))
+        added: dict[str, str] = {}
+        self._notify(RunObserver.on_starting, active.job, active.key, added)
+        execute = launch.planned
+        if execute is None or added:
+            execute = self._executor.plan(self._make_request(active, launch.claim, added))
+        record = await execute(partial(self._active.set_started, active), partial(self._permit, launch))
         if active.run is None and record.kind is RowKind.INTERRUPTED:
             # The stop has ended the run before it had a process, so no work was interrupted.
             raise Denied(Decision(Verdict.SKIP, Reason.STOPPING))
@@ -294,6 +339,8 @@ class Launcher:
         active = launch.active
         # These two cannot wait until `_enter_slot` finds that out. One would end a run in vain, and one has a caller.
         is_urgent = launch.replaces or active.key.trigger is Trigger.MANUAL
+        if not (is_urgent or has_conditions(launch.attempt)):
+            return
         refusal: Decision | None = None
         with active.cancellation.scope():
             refusal = await self._gate.confirm_conditions(launch.attempt, active.key)
@@ -325,9 +372,9 @@ class Launcher:
         if refusal is not None:
             raise Denied(refusal)
 
-    def _make_request(self, active: ActiveRun, claim: OwnClaim | None) -> RunRequest:
-        variables: dict[str, str] = {}
-        self._notify(RunObserver.on_starting, active.job, active.key, variables)
+    def _make_request(self, active: ActiveRun, claim: OwnClaim | None, added: Mapping[str, str]) -> RunRequest:
+        """Build the request of a run. ``added`` has the variables of the observers."""
+        variables = dict(added)
         fence = None if claim is None else claim.fence
         variables |= build_variables(active.job, active.key, self._loaded.node, active.first_run_id, fence)
         if has_masked_param(active.job.options, active.key.params):

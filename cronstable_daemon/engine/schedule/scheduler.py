@@ -1,7 +1,9 @@
 """The timer: makes an attempt for each occurrence when it is due."""
 
 import logging
+from collections import deque
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from types import MappingProxyType
 
 import anyio
@@ -21,9 +23,11 @@ from cronstable_daemon.engine.memory.deferred_ends import DeferredEnds
 from cronstable_daemon.engine.missed.downtime.late import LateGapCollector
 from cronstable_daemon.engine.missed.downtime.stop import StopRecorder
 from cronstable_daemon.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable_daemon.engine.missed.start_saver import StartSaver
 from cronstable_daemon.engine.occurrences.due import BACKWARD_LIMIT, REPLAY_LIMIT, DueOccurrence, DueQueue, Missed
 from cronstable_daemon.engine.occurrences.ids import format_scheduled_at
 from cronstable_daemon.engine.recorder import RunRecorder
+from cronstable_daemon.engine.schedule.burst_planner import BurstPlanner
 from cronstable_daemon.engine.schedule.early import EarlyStarts
 from cronstable_daemon.engine.scope import JobScopes
 from cronstable_daemon.model.attempt import Attempt, Cause
@@ -53,6 +57,8 @@ class Scheduler:
     _late_gaps: LateGapCollector
     _stop_recorder: StopRecorder
     _early: EarlyStarts
+    _planner: BurstPlanner
+    _saver: StartSaver
     _snapshots: JobSetSnapshots
     _recorder: RunRecorder
     _deferred_ends: DeferredEnds
@@ -70,6 +76,7 @@ class Scheduler:
         self._before = self._before or now
         returned = self._due.load(self._gate.jobs.values(), now.wall, lacks_jobs=self._loaded.config.lacks_jobs)
         self._late_gaps.add_downtime(returned)
+        self._planner.reset()
         self._sleep.cancel()
 
     def next_fires(self) -> Mapping[str, EpochSeconds | None]:
@@ -88,9 +95,9 @@ class Scheduler:
                 self._busy = 0.0
                 for missed in batch.missed:
                     self._skip_missed(missed, now)
-                deferred: list[DueOccurrence] = []
-                for due in batch.rounds:
-                    deferred += await self._start_all(due)
+                deferred = await self._start_rounds(batch.rounds)
+                if self._loaded.stopping:
+                    return
                 self._due.through = int(now.wall)
                 if deferred:
                     # Use a separate task, so that a stale election does not delay jobs that need no leader.
@@ -102,38 +109,48 @@ class Scheduler:
         self._follow_clock(self._clock.now())
         await self._stop_recorder.finish()
 
-    async def _start_all(self, due: Sequence[DueOccurrence]) -> list[DueOccurrence]:
-        """Start simultaneous occurrences. Return those that a stale view of the election has deferred."""
+    async def _start_rounds(self, rounds: Sequence[Sequence[DueOccurrence]]) -> list[DueOccurrence]:
+        """Start the due occurrences. Return those that a stale view of the election has deferred."""
+        queues = [deque(due) for due in rounds]
+        deferred: list[DueOccurrence] = []
+        try:
+            for due in queues:
+                deferred += await self._start_all(due)
+        finally:
+            # Only a stop leaves some. They then belong to the downtime of the next daemon.
+            for occurrence in chain(*queues):
+                self._due.unmark(occurrence.job.name, occurrence.scheduled_at)
+            if queues:
+                self._planner.reset()
+        return deferred
+
+    async def _start_all(self, due: deque[DueOccurrence]) -> list[DueOccurrence]:
+        """Take simultaneous occurrences from ``due`` and start them in batches, until the daemon is stopping."""
         deferred = []
-        in_cron = await self._ask_about_cron(due)
+        in_cron = await self._advisers.cron_starts.find_skips((each.job, each.scheduled_at) for each in due)
         since = self._clock.now().boot
         try:
-            for i, occurrence in enumerate(due, start=1):
-                job, at = occurrence.job, occurrence.scheduled_at
-                # This comes before the gate, because a pause or a wait could leave the time to repair.
-                if in_cron and (skip := in_cron.get((job.name, at))):
-                    self._recorder.record(job, at, skip)
-                elif self.start(job, at, is_last_try=False).reason is Reason.STALE_VIEW:
-                    deferred.append(occurrence)
-                # Yield after the last start too, so that those runs spawn before the hold ends.
-                if i % LAUNCH_BATCH_SIZE == 0 or i == len(due):
-                    self._deferred_ends.defer(self)
-                    await anyio.lowlevel.checkpoint()
-                    before = since
-                    since = self._clock.now().boot
-                    self._busy += min(since - before, MAX_BUSY_STEP)
+            while due and not self._loaded.stopping:
+                for _ in range(min(len(due), LAUNCH_BATCH_SIZE)):
+                    occurrence = due.popleft()
+                    job, at = occurrence.job, occurrence.scheduled_at
+                    # This comes before the gate, because a pause or a wait could leave the time to repair.
+                    if in_cron and (skip := in_cron.get((job.name, at))):
+                        self._recorder.record(job, at, skip)
+                    elif self.start(job, at, is_last_try=False).reason is Reason.STALE_VIEW:
+                        deferred.append(occurrence)
+                self._deferred_ends.defer(self)
+                # The runs spawn in this turn of the event loop, and so before the hold ends.
+                await anyio.lowlevel.checkpoint()
+                self._saver.request()
+                if due:
+                    await self._saver.wait()
+                before = since
+                since = self._clock.now().boot
+                self._busy += min(since - before, MAX_BUSY_STEP)
         finally:
             self._deferred_ends.release(self)
         return deferred
-
-    async def _ask_about_cron(self, due: Sequence[DueOccurrence]) -> Mapping[tuple[str, EpochSeconds], Decision]:
-        try:
-            return await self._advisers.cron_starts.find_skips((each.job, each.scheduled_at) for each in due)
-        except anyio.get_cancelled_exc_class():
-            # The daemon is stopping. These times then belong to the downtime of the next one.
-            for occurrence in due:
-                self._due.unmark(occurrence.job.name, occurrence.scheduled_at)
-            raise
 
     def start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
         """Make the attempt for a due occurrence."""
@@ -182,6 +199,8 @@ class Scheduler:
             now = self._clock.now()
             due = self._due.next_at
             longest = time_until_next_tick(MAX_SLEEP, now)
+            if await self._planner.plan_next(within=longest):
+                return
             await self._clock.sleep(longest if due is None else min(due - now.wall, longest))
 
     def _skip_missed(self, missed: Missed, now: Instant) -> None:

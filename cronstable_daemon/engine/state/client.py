@@ -511,6 +511,18 @@ class StateClient:
             if self._store is not None:
                 await self._queue.wait_empty()
 
+    async def secure(self, kind: WriteKind) -> None:
+        """Wait until a crash would lose none of the queued writes of a kind. This has no timeout."""
+        if len(self._queue) > 1 and self._reserve is not None and not self.shared:
+            # A directory syncs a file for each record, so one copy of them all is much quicker.
+            await self._reserve.add(kind)
+        saved = frozenset() if self._reserve is None else self._reserve.saved
+        left = [each for writes in self._queue.list_streams() for each in writes if each.kind is kind]
+        for write in left:
+            if write not in saved:
+                self._queue.hurry.set()
+                await write.over.wait()
+
     async def list_lost_streams(self) -> set[str]:
         """Flush the queue, and return the streams whose newest write would be lost if the daemon exited now."""
         saved = await self._flush_or_save()

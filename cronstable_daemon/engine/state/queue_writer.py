@@ -135,6 +135,7 @@ class QueueWriter:
             if not self._connection.takes_batches:
                 queue.offer_singly()
                 continue
+            queue.hurry.clear()
             batch = queue.take_batch(BATCH_STREAMS, BATCH_BYTES)
             is_everything = len(batch) == len(queue)
             if len(batch) > 1:
@@ -142,7 +143,7 @@ class QueueWriter:
             else:
                 await self._append(batch[0])
             if is_everything:
-                await self._clock.sleep(BATCH_PAUSE)
+                await queue.hurry.wait(BATCH_PAUSE)
 
     async def _append_many(self, batch: Sequence[Write]) -> None:
         """Append a batch. What it fails to store is appended singly, so that one bad stream costs no other its try."""

@@ -1,4 +1,4 @@
-"""Copies the most important queued writes into a reserve, while the store refuses them.
+"""Copies the most important queued writes into a reserve, while the store refuses them or lags behind a burst.
 
 The next daemon appends them before it reads anything. So a full disk and a restart repeat no run, and an outage and a
 restart lose no row and no pause. A store without a reserve of its own uses that of the node.
@@ -62,6 +62,12 @@ class Reserve:
         """Bring the copy up to date soon."""
         self._woken.set()
 
+    async def add(self, kind: WriteKind) -> None:
+        """Copy the queued writes of a kind now, if this reserve takes that kind. They leave it once they are stored."""
+        if kind in self._kinds:
+            await self.save(lambda write: write.kind is kind or write in self.saved)
+            self.wake()
+
     async def run(self, is_failing: Callable[[], bool]) -> None:
         """Keep the copy up to date until cancelled. Once the store works again, the stored writes leave it."""
         while self._space is not None:
@@ -111,6 +117,7 @@ class Reserve:
             content = b"\n".join([*inherited, *map(_format_line, chosen)])
 
             async def write() -> bool:
+                self._content = None  # A write that times out may still arrive, and must then be replaced.
                 await space.write_reserve(content)
                 return True
 

@@ -7,6 +7,7 @@ from typing import Final
 import anyio
 from msgspec import Struct, field
 
+from cronstable.system.wakeup import EventWakeup
 from cronstable_daemon.engine.state.rules.records import WriteKind
 
 LIMIT: Final = 32_768
@@ -54,6 +55,8 @@ class WriteQueue:
         self._emptied = anyio.Event()
         self._size = 0
         self._bytes = 0
+        self.hurry = EventWakeup()
+        """Set this to end the writer's pause between two batches."""
 
     def __len__(self) -> int:
         return self._size

@@ -14,6 +14,7 @@ from cronstable_daemon.engine.recovery.old_streams import OldStreams
 from cronstable_daemon.engine.recovery.predecessors import PredecessorRuns
 from cronstable_daemon.engine.recovery.repeats import RepeatStarter
 from cronstable_daemon.engine.recovery.run_list_watch import RunListWatch
+from cronstable_daemon.engine.schedule.burst_planner import BurstPlanner
 from cronstable_daemon.engine.schedule.reboot import RebootJobs
 from cronstable_daemon.engine.schedule.scheduler import Scheduler
 from cronstable_daemon.engine.schedule.warm_up import WarmUp
@@ -139,6 +140,15 @@ def build_dispatcher(parts: Components) -> None:
 
 def build_schedule(parts: Components) -> None:
     """Build what makes the attempts for due occurrences and for @reboot."""
+    planner = BurstPlanner(
+        loaded=parts.loaded_config,
+        gate=parts.gate,
+        claims=parts.claim_log_client,
+        due=parts.due_queue,
+        launcher=parts.launcher,
+        clock=parts.clock,
+        log=parts.log,
+    )
     parts.scheduler = Scheduler(
         loaded=parts.loaded_config,
         gate=parts.gate,
@@ -151,6 +161,8 @@ def build_schedule(parts: Components) -> None:
         late_gaps=parts.late_gap_collector,
         stop_recorder=parts.stop_recorder,
         early=parts.early_starts,
+        planner=planner,
+        saver=parts.start_saver,
         snapshots=parts.job_set_snapshots,
         recorder=parts.run_recorder,
         deferred_ends=parts.deferred_ends,

@@ -49,6 +49,7 @@ from cronstable_daemon.engine.missed.missed import MissedRuns
 from cronstable_daemon.engine.missed.postponed import PostponedTimes
 from cronstable_daemon.engine.missed.restart_window import RestartWindow
 from cronstable_daemon.engine.missed.saved_waits import SavedWaits
+from cronstable_daemon.engine.missed.start_saver import StartSaver
 from cronstable_daemon.engine.missed.unstored_runs import UnstoredRuns
 from cronstable_daemon.engine.occurrences.due import DueQueue
 from cronstable_daemon.engine.recorder import RunRecorder
@@ -247,6 +248,7 @@ class Components:
     due_queue: DueQueue
     job_set_snapshots: JobSetSnapshots
     checkpoint_store: CheckpointStore
+    start_saver: StartSaver
     last_leader: LastLeader
     history_reader: HistoryReader
     early_starts: EarlyStarts

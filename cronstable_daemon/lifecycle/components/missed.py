@@ -28,6 +28,7 @@ from cronstable_daemon.engine.missed.missed import MissedRuns
 from cronstable_daemon.engine.missed.postponed import PostponedTimes
 from cronstable_daemon.engine.missed.restart_window import RestartWindow
 from cronstable_daemon.engine.missed.saved_waits import SavedWaits
+from cronstable_daemon.engine.missed.start_saver import StartSaver
 from cronstable_daemon.engine.missed.term_checkpoints import TermCheckpoints
 from cronstable_daemon.engine.missed.unstored_runs import UnstoredRuns
 from cronstable_daemon.engine.occurrences.due import DueQueue
@@ -56,6 +57,7 @@ def build_catch_up(parts: Components) -> None:
         recorder=parts.run_recorder,
         clock=parts.clock,
     )
+    parts.start_saver = StartSaver(checkpoints=parts.checkpoint_store, state=parts.state_client)
     parts.last_leader = LastLeader(
         state=parts.state_client, history=parts.run_history, lists=parts.run_lists, clock=parts.clock
     )

@@ -22,7 +22,7 @@ class Processes:
 
     def runner(self):
         request = RunRequest(RunKey("run", self.job.name, 60), self.job)
-        return CommandRunner(request, self.tools, self.tools.secrets.open(request), lambda: None, lambda pid, at: None)
+        return CommandRunner(request, self.tools, self.tools.secrets.open(request))
 
     async def finish(self, handle, exit_code, output):
         (self.directory / f"{handle}.out").write_bytes(output)

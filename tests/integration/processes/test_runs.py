@@ -23,6 +23,7 @@ from cronstable.process.spawn import PosixSpawner
 from cronstable.testing.clock import until
 from cronstable_daemon.engine.memory.request import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable_daemon.engine.runs.command import RunTools
+from cronstable_daemon.engine.runs.command_run import CommandRun
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -116,6 +117,23 @@ async def test_the_runs_own_variables_win_over_all_others(tools: RunTools, job_o
     tools = replace(tools, environ={**tools.environ, "A": "daemon"})
     record = await run_command(RunRequest(KEY, job, variables={"B": "run"}), tools)
     assert record.stdout == "job run\n"
+
+
+@pytest.mark.parametrize(("has_file", "printed"), [(False, "job run\n"), (True, "job run late\n")])
+async def test_a_planned_run_has_its_variables_and_reads_its_files_at_the_start(
+    tools, job_of, tmp_path, has_file, printed
+):
+    file = tmp_path / "env"
+    file.write_text("C=early\n")
+    options = {"env_file": str(file)} if has_file else {}
+    job = job_of("echo $A $B $C", capture_stdout=True, environment=(("A", "job"),), execution_timeout=60, **options)
+    planned = CommandRun(RunRequest(KEY, job, variables={"B": "run"}), tools)
+    await planned.plan()
+    file.write_text("C=late\n")
+    before = tools.clock.now().wall
+    record = await planned.execute(lambda run: None, lambda: None)
+    assert record.stdout == printed
+    assert record.started_at >= before
 
 
 async def test_the_working_directory_is_entered(run: Run, tmp_path: Path) -> None:

@@ -96,6 +96,19 @@ async def test_an_observer_is_ready_for_the_first_run_and_flushes_after_the_last
 
 
 @virtual
+async def test_a_run_that_was_planned_ahead_gets_an_observers_variables(install):
+    module = install("acme-ear", make_plugin())
+    fleet = make_fleet()
+    fleet.jobs = [JOB | {"name": f"job{number}"} for number in range(20)]
+    async with fleet.running():
+        await fleet.start()
+        await fleet.wait_until(-0.01)
+        assert sys.modules[module].heard == []
+        await fleet.wait_until(1)
+        assert [each.env["EAR"] == each.run_id for each in fleet.starts] == [True] * 20
+
+
+@virtual
 async def test_a_slow_observer_is_notified_of_the_run_that_a_crash_interrupted(install):
     module = install("acme-ear", make_plugin("await anyio.sleep(2)\nyield Ear()"))
     async with make_fleet(state="local").running() as fleet:
