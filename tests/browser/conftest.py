@@ -31,6 +31,15 @@ DEADLINE = 60.0
 WAIT = 30_000
 """Timeout for browser actions, in milliseconds."""
 expect.set_options(timeout=WAIT)
+NO_HOLDS = """{
+    const animate = Element.prototype.animate;
+    Element.prototype.animate = function (frames, timing) {
+        const animation = animate.call(this, frames, timing);
+        if (frames.pointerEvents) animation.finish();
+        return animation;
+    };
+}"""
+"""Ends each hold of `guard.js` at once. A test acts faster than a person, and would wait half a second at each step."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -256,15 +265,23 @@ def mock_response() -> Callable[[Page, str, Any], None]:
 
 @pytest.fixture
 def open_page(browser: Browser, page_errors: PageErrors) -> Iterator[Callable[..., Page]]:
-    """Open a page in its own window. Teardown checks for errors and requests to other hosts."""
+    """Open a page in its own window, after ``script``. Teardown checks for errors and requests to other hosts."""
     pages: list[Page] = []
 
-    def opened(url: str, *, size: tuple[int, int] = (1280, 800), zone: str = "Europe/Berlin", **options: Any) -> Page:
+    def opened(
+        url: str,
+        *,
+        size: tuple[int, int] = (1280, 800),
+        zone: str = "Europe/Berlin",
+        script: str = NO_HOLDS,
+        **options: Any,
+    ) -> Page:
         viewport: ViewportSize = {"width": size[0], "height": size[1]}
         # Without a GPU, the pulsing icon of a running job keeps a core busy.
         options.setdefault("reduced_motion", "reduce")
         context = browser.new_context(viewport=viewport, timezone_id=zone, locale="en-GB", **options)
         context.set_default_timeout(WAIT)
+        context.add_init_script(script)
         page = context.new_page()
         page.on("console", page_errors.console)
         page.on("pageerror", lambda error: page_errors.heard.append(f"exception: {error}"))

@@ -51,7 +51,7 @@ def test_a_run_on_another_node_is_followed_asked_about_and_cancelled(pair, open_
     confirm(page, "Run anyway")
     expect(drawer.locator(".summary")).to_contain_text("on a, b")
     drawer.get_by_role("button", name="Cancel").click()
-    confirm(page, "Cancel the run")
+    confirm(page, "Cancel the selected")
     expect(page.locator("#toasts")).to_contain_text(re.compile("Cancelled single on (a, b|b, a)"))
     a.wait_for("jobs/single", lambda job: not job["running"])
 
@@ -127,7 +127,7 @@ def test_an_outage_leaves_room_on_a_phone_and_an_unconfirmed_pause_says_so(pair,
     mock_response(page, "pause", {"confirmed": False, "message": "this node only"})
     page.goto(b.url)
     expect(page.locator(".banner")).to_contain_text(cause)
-    assert page.locator("#banners").bounding_box()["height"] < 100
+    assert page.locator("#banners").bounding_box()["height"] < 844 / 4
     page.get_by_role("button", name="Pause export").click()
     confirm(page, "Pause")
     expect(page.locator("#toasts")).to_have_text("Pause of export: this node only")

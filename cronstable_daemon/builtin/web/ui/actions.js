@@ -2,27 +2,25 @@
 
 import { jobPath } from "./api.js";
 import { cancelSeen } from "./cancelling.js";
-import { holdClicks } from "./clicks.js";
+import { ASK_AGAIN, nameSome } from "./dialogs.js";
+import { capitalize, formatCount } from "./format.js";
+import "./guard.js";
+import { canCancel } from "./health.js";
+import { describePlanChange } from "./incidents/plan-change.js";
+import { getRepairState } from "./incidents/progress.js";
+import { Confirming, Repairing } from "./incidents/repairing.js";
+import { JobWatch } from "./job-watch.js";
+import { askMute, askPause, askShorten } from "./questions/pauses.js";
 import {
-  askAnyway,
-  askCancel,
   askConfirm,
   askConfirmations,
   askDismiss,
   askDismissIncident,
-  askMute,
-  askPause,
   askRerun,
   askReruns,
-  askRun,
-  askShorten,
-  nameSome,
-  showStartNodes,
-} from "./dialogs.js";
-import { capitalize, formatCount } from "./format.js";
-import { canCancel } from "./health.js";
-import { Confirming, Repairing } from "./incidents/repairing.js";
-import { showFailure, showProgress, showStoppable, showToast } from "./toasts.js";
+} from "./questions/repairs.js";
+import { askAnyway, askCancel, askRun, showStartNodes } from "./questions/runs.js";
+import { describeFailure, showFailure, showProgress, showStoppable, showToast } from "./toasts.js";
 
 const MAX_NAME_BYTES = 6_000; // a request to pause jobs takes about 7 KiB of names
 const MAX_PAUSE_SECONDS = 2_592_000;
@@ -42,7 +40,6 @@ export class JobActions {
     const key = JSON.stringify([action, args]);
     if (this.#underWay.has(key)) return;
     this.#underWay.add(key);
-    holdClicks(); // The answer may replace the button, or move another one to its place.
     try {
       await this[action](...args);
     } finally {
@@ -56,17 +53,31 @@ export class JobActions {
     if (this.#isRefused("mayStart") || !job) return;
     // A job that runs only on other nodes also counts as disabled here.
     if (!job.enabled) return showToast(`${name} is disabled${job.onNodes ? " on this node" : ""}`, "error");
-    const undone = !earlier && job.next_repair && this.#model.mayRepair(job.next_repair) ? job.next_repair : null;
+    const needsRepair = !earlier && job.next_repair && !getRepairState(job);
+    const undone = needsRepair && this.#model.mayRepair(job.next_repair) ? job.next_repair : null;
     if (job.start_on && !this.#model.isBalanced) {
       const members = this.#model.members.filter(({ node }) => job.start_on.includes(node));
       return showStartNodes(name, members);
     }
     const node = this.#model.isBalanced ? "one of the nodes" : this.#getNodeName();
-    const answer = await askRun(job, node, earlier ?? {}, undone, (body) => this.#start(name, body));
+    const watch = await this.#watchStart(name, ["command", "params", "enabled"]);
+    const answer = await askRun(watch, node, earlier ?? {}, undone, (body) => this.#start(name, body));
     if (answer === "rerun") await this.repair(undone);
   }
 
-  /** Return the text of a refusal, if the form must show it. */
+  #watch(names, aspects) {
+    return new JobWatch(this.#model, this.#api, names, aspects);
+  }
+
+  /** Watch a job that is about to start. Only an active job makes the dialog wait for its policy. */
+  async #watchStart(name, aspects) {
+    const watch = this.#watch([name], aspects);
+    const fetching = watch.fetch();
+    if (this.#model.jobs.get(name)?.running_on) await showProgress(`Looking up ${name}…`, fetching);
+    return watch;
+  }
+
+  /** Return what the form must show, if it must open again. */
   async #start(name, body) {
     // Without a new key, the node would start only one run for a scheduled time.
     const headers = body.scheduledAt ? { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") } : {};
@@ -84,7 +95,7 @@ export class JobActions {
       const isForce = key === "force";
       const refusal = error.body.values?.cause || error.message; // The question replaces the advice.
       if (isForce && !this.#model.rights.mayControl) return refusal;
-      if (!(await askAnyway(question, isForce ? refusal : `not started yet: ${refusal}`))) return;
+      if (!(await askAnyway(question, isForce ? refusal : `not started yet: ${refusal}`))) return ASK_AGAIN;
       query.set(key, value);
       ({ response, error } = await start());
     }
@@ -114,15 +125,22 @@ export class JobActions {
     if (plan.error?.status === 409 && earlier && isManual) return runAgain();
     if (plan.error) return showFailure(name, plan.error);
     const { occurrences, refusal, repeats: force = false } = plan.response;
-    if (refusal && !force) return showToast(`${name}: ${refusal}`, "doubt");
+    if (refusal && !force) return showToast(`${name}: ${plan.response.values?.cause ?? refusal}`, "doubt");
     const body = { scheduledAt: occurrences[0].scheduled_at, force };
     // A forced rerun can cover more descendants.
     const exact = force ? await send(`Looking up ${name}…`, { ...body, dryRun: true }) : plan;
     if (exact.error) return showFailure(name, exact.error);
-    await askRerun(name, { ...exact.response, repeats: force }, this.#model.jobs, async (answer) => {
+    const start = async (answer) => {
+      // A forced rerun would also repeat what has succeeded while the dialog was open.
+      const fresh = await send(`Looking up ${name}…`, { ...body, dryRun: true });
+      if (fresh.error) return fresh.error.status === 401 ? null : `nothing was rerun: ${fresh.error.message}`;
+      const change = describePlanChange(exact.response, fresh.response);
+      if (change) return showToast(`Nothing was rerun, because ${change} since you opened the dialog`, "doubt");
       const { error } = await send(`Rerunning ${name}…`, { ...body, ...answer });
       return error ? explainFormFailure(name, error) : showToast(`Rerunning ${name}`);
-    });
+    };
+    const watch = await this.#watchStart(name, ["command", "enabled", "repairs"]);
+    await askRerun(name, { ...exact.response, repeats: force }, this.#model.jobs, { watch, send: start });
   }
 
   /** Return the node of a run or of the job's incident, if each node runs the job for itself. */
@@ -134,11 +152,18 @@ export class JobActions {
   /** Rerun what is to repair of the jobs with these `names`, or of all, after showing the plan. */
   async rerunListed(names) {
     if (this.#isRefused()) return;
+    try {
+      const plan = await showProgress("Planning…", new Repairing(this.#api, names).fetchPlan());
+      await askReruns(plan, (answer) => this.#carryOutReruns(names, plan, answer));
+    } catch (error) {
+      showFailure("Rerun", error);
+    }
+  }
+
+  /** Return the text of a failure, if the form must show it. */
+  async #carryOutReruns(names, plan, answer) {
     const repairing = new Repairing(this.#api, names);
     try {
-      const plan = await showProgress("Planning…", repairing.fetchPlan());
-      const answer = await askReruns(plan);
-      if (!answer || !plan.queues.length) return;
       const rest = await showStoppable(repairing, (report) =>
         repairing.carryOut(plan, answer.reason, (ended, all) => report(`Rerunning: ${ended} of ${all} ended`)),
       );
@@ -148,17 +173,26 @@ export class JobActions {
       else if (rest.to_repair) showToast(`${rest.to_repair} still to repair${reason}`, "doubt");
       else showToast(`Repaired ${formatCount(plan.to_repair, "occurrence")}`);
     } catch (error) {
-      showFailure("Rerun", error);
+      if (!repairing.count().ended) return explainFormFailure("Rerun", error);
+      showFailure("Rerun", error); // The form's plan is out of date.
     }
   }
 
   /** Confirm what may have run of the jobs with these `names`, or of all, after showing the plan. */
   async confirmListed(names) {
     if (this.#isRefused()) return;
+    try {
+      const plan = await showProgress("Planning…", new Confirming(this.#api, names).fetchPlan());
+      await askConfirmations(plan, (answer) => this.#carryOutConfirmations(names, answer));
+    } catch (error) {
+      showFailure("Confirm", error);
+    }
+  }
+
+  /** Return the text of a failure, if the form must show it. */
+  async #carryOutConfirmations(names, answer) {
     const confirming = new Confirming(this.#api, names);
     try {
-      const answer = await askConfirmations(await showProgress("Planning…", confirming.fetchPlan()));
-      if (!answer?.queues) return;
       const all = answer.queues.flat().length;
       const { to_repair: left, problems } = await showStoppable(confirming, (report) =>
         confirming.carryOut(answer, (count) => report(`Confirming: ${count} of ${all}`)),
@@ -168,6 +202,7 @@ export class JobActions {
       const done = `Confirmed ${formatCount(confirming.count, "occurrence")}`;
       showToast([done, ...doubts].join("; "), doubts.length ? "doubt" : "ok");
     } catch (error) {
+      if (!confirming.count) return explainFormFailure("Confirm", error);
       showFailure(`Stopped after ${formatCount(confirming.count, "confirmation")}`, error);
     }
   }
@@ -211,7 +246,8 @@ export class JobActions {
       else showToast(describe(response));
     };
     const zone = this.#model.jobs.get(name)?.timezone;
-    await ask(name, plan.response, { who: this.#model.rights.name, zone, send: record });
+    const watch = this.#watch([name], ["repairs"]);
+    await ask(name, plan.response, { who: this.#model.rights.name, zone, watch, send: record });
   }
 
   /** Return true, and say so, if a manual run of a job that runs on every node belongs to another node. */
@@ -228,16 +264,22 @@ export class JobActions {
       showToast(`${name} is not running`);
       return;
     }
-    const answer = await askCancel(job, this.#getNodeName());
-    if (!answer) return;
+    await askCancel(this.#watch([name], []), (answer) => this.#cancelChosen(job, answer));
+  }
+
+  /** Return the text of a failure, if the form must show it. */
+  async #cancelChosen(job, answer) {
+    const { name } = job;
     const { response, error } = await showProgress(`Cancelling ${name}…`, cancelSeen(this.#model, job, answer));
     if (error?.body.code === "not-running") {
-      const cause = job.running_on ? "that run has ended" : "that attempt no longer waits";
+      const cause = answer.runs.length ? "that run has ended" : "that attempt no longer waits";
       return showToast(`${name}: ${cause}, so nothing was cancelled`, "doubt");
     }
-    if (error) return showFailure(name, error);
+    if (error) return explainFormFailure(name, error);
     const nodes = (response.nodes ?? []).map(({ node }) => node).join(", ");
-    const text = `Cancelled ${name}${nodes && ` on ${nodes}`}`;
+    const all = job.running_on?.length ?? 0;
+    const share = answer.runs.length < all ? `${answer.runs.length} of ${formatCount(all, "run")} of ` : "";
+    const text = `Cancelled ${share}${name}${nodes && ` on ${nodes}`}`;
     if (response.note) showToast(`${text}: ${response.note}`, "doubt");
     else showToast(text);
   }
@@ -246,10 +288,9 @@ export class JobActions {
     if (this.#isRefused()) return;
     // No protected pause forbids the longest one.
     const plans = this.#planPause(names, "pause", { durationSeconds: MAX_PAUSE_SECONDS });
-    const paused = names.map((name) => this.#model.jobs.get(name)).filter((job) => job?.paused);
-    const present = paused.find((job) => job.paused.protected_until) ?? paused[0];
+    const watch = this.#watch(names, ["paused"]);
     const send = (body) => this.#changePause(names, "pause", body, ["Pausing", "Paused"]);
-    await askPause(describeJobs(names), plans.then(describeBlocked), this.#model.rights.mayProtect, present, send);
+    await askPause(describeJobs(names), plans.then(describeBlocked), this.#model.rights.mayProtect, watch, send);
   }
 
   async resume(...names) {
@@ -258,18 +299,18 @@ export class JobActions {
 
   async mute(...names) {
     if (this.#isRefused()) return;
-    await askMute(describeJobs(names), (body) => this.#changePause(names, "mute", body, ["Muting", "Muted"]));
+    const send = (body) => this.#changePause(names, "mute", body, ["Muting", "Muted"]);
+    await askMute(describeJobs(names), this.#watch(names, ["muted"]), send);
   }
 
   async unmute(...names) {
     await this.#end(names, "unmute", ["Unmuting", "Unmuted"]);
   }
 
-  /** End pauses or mutes. That has no form which could show a refusal. */
+  /** End pauses or mutes. That has no form which could show a failure. */
   async #end(names, verb, words) {
     if (this.#isRefused()) return;
-    const refusal = await this.#changePause(names, verb, {}, words);
-    if (refusal) showToast(`${describeJobs(names)}: ${refusal}`, "error");
+    await this.#changePause(names, verb, {}, words, showFailure);
   }
 
   /** Return the answers of a dry run. The real request shows any error. */
@@ -278,13 +319,13 @@ export class JobActions {
     return Promise.all(splitNames(names).map(send));
   }
 
-  /** Pause, resume, mute or unmute jobs, and say how many it has changed. Return the text of a refusal, if any. */
-  async #changePause(selected, verb, body, [doing, done]) {
+  /** Pause, resume, mute or unmute jobs, and say how many it has changed. Return what a form must show, if any. */
+  async #changePause(selected, verb, body, [doing, done], onFailure = explainFormFailure) {
     const names = selected.filter((name) => !this.#model.jobs.get(name)?.removed);
     if (!names.length) return showToast(`${describeJobs(selected)}: not in this node's configuration`, "error");
     const plans = await showProgress(`${doing} ${describeJobs(names)}…`, this.#planPause(names, verb, body));
     const shortened = plans.flatMap((each) => each.shortens ?? []);
-    if (shortened.length && !(await askShorten(verb, shortened))) return;
+    if (shortened.length && !(await askShorten(verb, shortened))) return ASK_AGAIN;
     const accepted = shortened.length ? plans.map((each) => each.warning) : [];
     const send = (jobs) => this.#model.act(jobs, verb, { ...body, jobs });
     let [sent, changed, answer, failure] = [0, 0, {}, null];
@@ -297,7 +338,7 @@ export class JobActions {
       changed += response.count;
       if (answer.confirmed !== false) answer = response;
     }
-    if (!sent) return explainFormFailure(describeJobs(names), failure);
+    if (!sent) return onFailure(describeJobs(names), failure);
     const subject = names.length === 1 ? names[0] : formatCount(changed, "job");
     if (answer.confirmed === false) showToast(`${capitalize(verb)} of ${subject}: ${answer.message}`, "doubt");
     else if (changed) showToast(`${done} ${subject}${answer.message ? `; ${answer.message}` : ""}`);
@@ -342,9 +383,9 @@ function describeJobs(names) {
   return names.length === 1 ? names[0] : `${names.length} jobs`;
 }
 
-/** Return the text of a refusal, for the form that was refused. Any other failure may have had an effect. */
+/** Return the text of a failure for its form, which then keeps its values. After a 401, the sign-in takes its place. */
 function explainFormFailure(subject, error) {
-  if ([400, 409].includes(error.status)) return error.message;
+  if (error.status !== 401) return describeFailure(error);
   showFailure(subject, error);
   return null;
 }

@@ -2,14 +2,15 @@
 
 import { jobPath } from "./api.js";
 
-/** Send the cancellation of what the entry `seen` has. Returns {response} or {error}, as `Model.act` does. */
-export function cancelSeen(model, seen, { allNodes, ...reason }) {
+/** Cancel the chosen `runs` of the entry `seen`, and with `pending` its waiting work. Returns what `Model.act` does. */
+export function cancelSeen(model, seen, { runs, pending, ...reason }) {
   const { name } = seen;
-  const query = allNodes ? "?allNodes=true" : "";
+  // If each node runs the job for itself, a node cancels only its own runs by default.
+  const isElsewhere = ({ run_id: id, node }) => runs.includes(id) && node !== model.summary?.node_name;
+  const query = seen.nodes && seen.running_on?.some(isElsewhere) ? "?allNodes=true" : "";
   const seenPending = listPending(seen);
-  const pending = listPending(model.jobs.get(name)).some((key) => seenPending.includes(key));
-  const runs = seen.running_on?.map((run) => run.run_id) ?? [];
-  return model.act([name], jobPath(name, `/cancel/runs${query}`), { runs, pending, ...reason });
+  const stillWaits = listPending(model.jobs.get(name)).some((key) => seenPending.includes(key));
+  return model.act([name], jobPath(name, `/cancel/runs${query}`), { runs, pending: pending && stillWaits, ...reason });
 }
 
 /** Return a key for each retry, queued run and attempt that waits to start. They have no run id yet. */

@@ -4,11 +4,11 @@ import { renderActionList } from "./action-list.js";
 import { jobPath } from "./api.js";
 import { OccurrenceCard } from "./audit/occurrence.js";
 import { renderResources } from "./charts.js";
-import { holdClicks } from "./clicks.js";
 import { h, renderButton, renderDim, renderLink, setChildren, setText, updateTree } from "./dom.js";
 import { hasFlow, renderFlow } from "./flow.js";
 import { capitalize } from "./format.js";
 import { canCancel, findOpenRepair, hasRuns } from "./health.js";
+import { getRepairState } from "./incidents/progress.js";
 import { renderAbout } from "./job/about.js";
 import { describeNodes, getFailure, summarizeJob } from "./job/summary.js";
 import { Log } from "./log/view.js";
@@ -25,7 +25,6 @@ const TABS = {
 };
 const HEADINGS = { why: "Decisions", schedule: "Schedule", resources: "Resources", actions: "Actions" };
 const LATEST = "latest"; // in place of a run's id, the log follows the latest run even if an older one is to repair
-const COVERS_PAGE = window.matchMedia("(max-width: 61.99rem)"); // as in the style sheet
 const ROWS_PER_PAGE = 100;
 const ACTION_STORED_MS = 2_000; // a balancer may choose a node that does not see the newest action yet
 
@@ -47,7 +46,6 @@ export class Drawer {
   #renderedReasons = null; // the model's reason texts when the tab was last loaded
   #loads = { started: 0, shown: 0 };
   #rowLimit = ROWS_PER_PAGE;
-  #startedRun = null; // from the job's latest event, which is newer than the model
   #showsAllRelatives = false;
   #awaitsFirstRun = false;
 
@@ -74,7 +72,6 @@ export class Drawer {
       return;
     }
     if (this.#element.hidden) this.#previousFocus = document.activeElement;
-    holdClicks(this.#element);
     this.#name = name;
     this.#awaitsFirstRun = false;
     this.#renderedKey = null;
@@ -83,7 +80,6 @@ export class Drawer {
     document.body.classList.add("with-drawer");
     this.#element.setAttribute("aria-label", `Job ${name}`);
     this.#rowLimit = ROWS_PER_PAGE;
-    this.#startedRun = null;
     this.#showsAllRelatives = false;
     this.state = h("span", {});
     this.about = h("div", { class: "about", hidden: true });
@@ -119,7 +115,6 @@ export class Drawer {
     this.#card = null;
     this.#name = null;
     this.#element.hidden = true;
-    if (COVERS_PAGE.matches) holdClicks();
     document.body.classList.remove("with-drawer");
     setChildren(this.#element);
     // The row may have been redrawn since the drawer opened.
@@ -184,11 +179,9 @@ export class Drawer {
   /** The focus goes to the button with the same purpose, or else to the title. */
   #drawButtons(buttons) {
     const focused = this.buttons.contains(document.activeElement) && document.activeElement;
-    const before = this.buttons.textContent;
     // An unchanged button stays, because an open dialog gives the focus back to it.
     const keep = (button) => [...this.buttons.children].find((old) => old.isEqualNode(button)) ?? button;
     setChildren(this.buttons, [buttons].flat().filter(Boolean).map(keep));
-    if (before && before !== this.buttons.textContent) holdClicks(this.buttons);
     if (!focused) return;
     const successor = this.buttons.querySelector(`[data-act="${focused.dataset.act}"]`);
     (successor ?? this.#element.querySelector("h2")).focus();
@@ -208,9 +201,7 @@ export class Drawer {
     const incidents = job.incident || job.undone ? this.#model.incidents.length : 0;
     this.others.hidden = incidents < 2;
     if (this.#tab === "why") this.#drawFlow(job);
-    const lastRun = job.last_run?.confirmed ? null : job.last_run?.run_id;
-    const newest = this.#startedRun ?? job.running_on?.at(-1).run_id ?? lastRun;
-    if (job.runs_source) this.#log?.followRun(newest);
+    this.#log?.followJob(job);
   }
 
   /** A confirmation has no output, so show that of the run which it has settled. */
@@ -260,7 +251,6 @@ export class Drawer {
   handleEvent({ event, job, run_id: run }) {
     if (job !== this.#name) return;
     if (event === "started") this.#log?.followRun(run);
-    if (event === "started" || event === "remote") this.#startedRun = event === "started" ? run : null;
     if (["finished", "remote"].includes(event) && ["history", "details"].includes(this.#tab)) this.#loadTab();
     if (["decided", "skipped", "finished", "remote"].includes(event) && this.#tab === "why") this.#loadTab();
   }
@@ -273,8 +263,9 @@ export class Drawer {
   }
 
   /** The page has one button that reruns. If the card of an occurrence has it, the header has none. */
-  #mayRerun({ enabled, schedule, undone }) {
-    if (this.#card?.offersRepair) return false;
+  #mayRerun(job) {
+    const { enabled, schedule, undone } = job;
+    if (this.#card?.offersRepair || getRepairState(job)) return false;
     if (!enabled || /^@(manual|reboot)$/i.test(schedule)) return false;
     return undone?.series.length ? this.#model.mayRepair(undone.series[0]) : this.#model.rights.mayControl;
   }

@@ -1,6 +1,21 @@
 // A virtual list: only the visible rows exist in the DOM. All rows have the same height.
 
 const OVERSCAN_ROWS = 8; // extra rows above and below the viewport
+const CLICK_DELAY_MS = 500;
+
+/** Call `onEnter` when a pointer comes into `element`, and `onLeave` once it has left and has no click to send. */
+export function watchPointer(element, onEnter, onLeave) {
+  let timer;
+  element.addEventListener("pointerenter", () => {
+    clearTimeout(timer);
+    onEnter();
+  });
+  element.addEventListener("pointerleave", ({ pointerType }) => {
+    // A finger leaves before its click is sent, and that click goes to whatever is under it by then.
+    if (pointerType === "mouse") onLeave();
+    else timer = setTimeout(onLeave, CLICK_DELAY_MS);
+  });
+}
 
 export class VirtualList {
   #body;

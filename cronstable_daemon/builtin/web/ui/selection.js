@@ -1,12 +1,15 @@
 // The selected jobs, and the bar that acts on them together.
 
-import { holdClicks } from "./clicks.js";
+import { nameSome } from "./dialogs.js";
 import { h, renderButton, setText } from "./dom.js";
 import { formatCount } from "./format.js";
 
+const MAX_NAMED_HIDDEN = 2; // the bar must stay small on a phone
+
 export class Selection {
   #names = new Set();
-  #shown = [];
+  #shown = new Set();
+  #search = null;
   #onChange;
   #count = h("b", { role: "status" });
 
@@ -34,25 +37,29 @@ export class Selection {
     this.#set(this.#names);
   }
 
-  /** Deselect the jobs that are not in `shown`, so that an action never affects a hidden job. */
-  limitTo(shown) {
-    this.#shown = shown;
-    if (this.#names.size) this.#set(shown.filter((name) => this.has(name)));
+  /** Take the jobs that the list shows. One that has left it is deselected, unless a new `search` has hidden it. */
+  limitTo(shown, search = null) {
+    const before = this.#shown;
+    this.#shown = new Set(shown);
+    const left = search === this.#search ? before.difference(this.#shown) : new Set();
+    this.#search = search;
+    if (this.#names.size) this.#set(this.#names.difference(left));
     this.start.hidden = shown.length < 2;
   }
 
   #selectAll() {
-    this.#set(this.#shown);
+    this.#set(this.#names.union(this.#shown));
     this.bar.querySelector("button").focus({ preventScroll: true });
   }
 
   #set(names) {
     this.#names = new Set(names);
     const isEmpty = !this.#names.size;
-    if (this.bar.hidden !== isEmpty) holdClicks(isEmpty ? undefined : this.bar); // it covers or uncovers rows
     this.bar.hidden = isEmpty;
     this.start.style.visibility = isEmpty ? "" : "hidden"; // it keeps its room, so that no row moves
-    setText(this.#count, `${formatCount(this.#names.size, "job")} selected`);
+    const hidden = [...this.#names.difference(this.#shown)];
+    const note = hidden.length ? ` (not in this list: ${nameSome(hidden, MAX_NAMED_HIDDEN)})` : "";
+    setText(this.#count, `${formatCount(this.#names.size, "job")} selected${note}`);
     this.#onChange();
   }
 }

@@ -3,7 +3,6 @@
 import { setOptions } from "./address.js";
 import { formatDate, listChains } from "./audit/cells.js";
 import { renderSparkline } from "./charts.js";
-import { holdClicks, watchPointer } from "./clicks.js";
 import {
   h,
   renderButton,
@@ -43,7 +42,7 @@ import {
 } from "./health.js";
 import { renderCauses } from "./incidents/causes.js";
 import { getLook } from "./model.js";
-import { VirtualList } from "./rows.js";
+import { VirtualList, watchPointer } from "./rows.js";
 import { createSearch } from "./search.js";
 import { describePause } from "./job/about.js";
 import { Selection } from "./selection.js";
@@ -244,12 +243,11 @@ export class JobsView {
     this.#sort = { by, down: this.#sort.by === by && !this.#sort.down };
     this.#resetView();
     this.#drawHeader();
-    this.head.querySelector(`[data-by="${by}"]`)?.focus();
   }
 
   #drawHeader() {
     const headings = COLUMNS.map((column) => this.#renderHeading(column));
-    setChildren(this.head, headings);
+    updateTree(this.head, headings);
   }
 
   #renderHeading([by, text, compare]) {
@@ -268,26 +266,23 @@ export class JobsView {
     const [, , predicate] = FILTERS.find(([name]) => name === this.#filter);
     const pool = this.#getChosenPool();
     const isFound = pool === null ? createSearch(this.#query.trim()) : (job) => job.pools?.includes(pool);
-    const matching = this.#model.listTagged().filter((job) => predicate(job) && isFound(job));
+    const found = this.#model.listTagged().filter(isFound);
+    const matching = found.filter(predicate);
     sortJobs(matching, this.#sort);
-    const before = this.#order;
     if (keepsOrder) {
-      const places = new Map(before.map(({ key }, index) => [key, index]));
+      const places = new Map(this.#order.map(({ key }, index) => [key, index]));
       matching.sort((a, b) => (places.get(a.name) ?? places.size) - (places.get(b.name) ?? places.size));
     }
     this.#order = matching.map((job) => ({ key: job.name }));
     this.table.setAttribute("aria-rowcount", matching.length + 1);
-    this.#drawCounts();
+    this.#drawCounts(found);
     this.#drawPools();
     this.empty.hidden = matching.length > 0;
     if (matching.length) this.table.hidden = false; // a hidden list has no visible rows to draw
     this.#rows.items = this.#order;
     this.table.hidden = !matching.length;
-    for (const row of this.body.children) {
-      const previous = before[row.ariaRowIndex - 2]; // the heading is row 1
-      if (previous && previous.key !== row.dataset.job) holdClicks(row.querySelector(".c-actions"));
-    }
-    this.#selection.limitTo(this.#model.rights.mayControl ? matching.map((job) => job.name) : []);
+    const selectable = this.#model.rights.mayControl ? matching.map((job) => job.name) : [];
+    this.#selection.limitTo(selectable, JSON.stringify([this.#filter, this.#query, this.#model.tag]));
     if (!matching.length) updateTree(this.empty, [this.#renderEmptyState()].flat());
   }
 
@@ -327,13 +322,13 @@ export class JobsView {
     updateTree(this.causes, renderCauses(groups, this.#model, this.#actions));
   }
 
-  #drawCounts() {
-    const jobs = this.#model.listTagged();
+  /** Count the `jobs` that the search has found. */
+  #drawCounts(jobs) {
     this.#drawCauses();
     if (!this.pills.children.length) this.pills.append(...FILTERS.map((filter, i) => this.#renderPill(filter, i)));
     FILTERS.forEach(([name, , predicate], index) => {
       const found = jobs.filter(predicate);
-      const count = name === "undone" ? this.#model.countToRepair() : found.length;
+      const count = name === "undone" ? found.reduce((sum, job) => sum + job.to_repair, 0) : found.length;
       const pill = this.pills.children[index];
       if (name === "failing") setText(pill.firstChild, nameStates(found) || "failed");
       setText(pill.lastChild, this.#model.version ? String(count) : "");
@@ -341,8 +336,9 @@ export class JobsView {
       pill.setAttribute("aria-pressed", String(name === this.#filter));
     });
     const shown = this.#order.length;
-    const total = formatCount(jobs.length, "job");
-    setText(this.count, shown === jobs.length ? total : `${shown} of ${total}`);
+    const all = this.#model.listTagged().length;
+    const total = formatCount(all, "job");
+    setText(this.count, shown === all ? total : `${shown} of ${total}`);
   }
 
   #renderPill([name, text], index) {
@@ -443,7 +439,7 @@ export class JobsView {
       const count = job.running_on.length > 1 ? `${job.running_on.length} runs, ` : "";
       return [[elapsed, on(listRunningNodes(job).join(", "))], count + describeEstimate(job)];
     }
-    if (job.health_note && !job.incident) return [job.health_note, null];
+    if (job.health_note && !job.incident) return [h("span", { class: "why" }, job.health_note), null];
     if (job.waiting) return [job.waiting[0].detail, describeWait(job.waiting[0])];
     const run = getLastRun(job);
     if (!run) return [job.runs_note ? "not known" : "never", null];

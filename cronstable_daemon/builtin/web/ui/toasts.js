@@ -1,6 +1,5 @@
 // The messages at the bottom of the page, which say what a command is doing or has done.
 
-import { holdClicks } from "./clicks.js";
 import { h, renderButton, renderIcon, setText } from "./dom.js";
 
 const PROGRESS_AFTER_MS = 300;
@@ -8,18 +7,19 @@ const PROGRESS_AFTER_MS = 300;
 /** Show a message. An "error" stays longer. A "doubt" about a command's effect stays until it is closed. */
 export function showToast(text, kind = "ok") {
   const toast = h("p", { class: `toast ${kind}` }, renderIcon(kind === "ok" ? "ok" : "warn"), text);
-  const close = () => {
-    toast.remove();
-    holdClicks();
-  };
+  const close = () => toast.remove();
   if (kind === "doubt") toast.append(renderButton("close", "Close", close, { iconOnly: true, quiet: true }));
   else setTimeout(() => toast.remove(), kind === "error" ? 10_000 : 4_000);
   document.getElementById("toasts").append(toast);
 }
 
 export function showFailure(subject, error) {
-  if (error.status === 0) showToast(`${subject}: ${error.message}; the command may have taken effect`, "doubt");
-  else showToast(`${subject}: ${error.message}`, error.status >= 500 ? "doubt" : "error");
+  const isInDoubt = error.status === 0 || error.status >= 500;
+  showToast(`${subject}: ${describeFailure(error)}`, isInDoubt ? "doubt" : "error");
+}
+
+export function describeFailure({ status, message }) {
+  return status === 0 ? `${message}; the command may have taken effect` : message;
 }
 
 /** Show `text` until `request` is answered, and return the answer. */
@@ -41,7 +41,6 @@ export async function showStoppable(work, carryOut) {
     work.isStopped = true;
     setText(text, "Stopping…");
     button.setAttribute("aria-disabled", "true");
-    holdClicks();
   };
   const button = renderButton(null, "Stop", stop);
   const toast = h("p", { class: "toast" }, renderIcon("waiting"), text, button);

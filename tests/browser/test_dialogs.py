@@ -1,9 +1,9 @@
-"""A click or a tap reaches only what was on the screen, a list follows its filter, and an answer counts what changed.
+"""A dialog says what will happen and keeps its text, a list follows its filter, and an answer counts what changed."""
 
-A second click is sent to coordinates, because a locator would wait until its target takes clicks.
-"""
+import signal
 
 import pytest
+import yaml
 from playwright.sync_api import expect
 
 from tests.browser.conftest import confirm, match_path
@@ -14,21 +14,6 @@ OVERLAPS = """() => {
     const tops = [...document.querySelectorAll(".rows > .row")].map((row) => row.getBoundingClientRect().top);
     return tops.length - new Set(tops).size;
 }"""
-NOTE_CLICKS = """() => {
-    window.reached = [];
-    const note = ({ target }) => target.closest("button") && window.reached.push(target.closest("button").textContent);
-    document.addEventListener("click", note, true);
-}"""
-PUT_BUTTON_BELOW = """([x, y]) => {
-    const button = Object.assign(document.createElement("button"), { textContent: "below" });
-    Object.assign(button.style, { position: "fixed", left: `${x - 20}px`, top: `${y - 15}px`, zIndex: 9 });
-    document.body.append(button);
-}"""
-STOP_TIMERS = """() => {
-    const wait = setTimeout;
-    window.setTimeout = (call, delay) => wait(call, delay === 500 ? 3_600_000 : delay);
-}"""
-"""Makes each hold of the clicks last, so that a slow machine still sends the second click in time."""
 
 
 @pytest.fixture(scope="module")
@@ -36,6 +21,7 @@ def site(daemons):
     jobs = [
         {"name": "sync", "command": "echo begun; sleep 300"},
         {"name": "export", "params": {"REGION": {"default": "eu"}}},
+        {"name": "swap", "command": "sleep 300", "concurrencyPolicy": "Replace"},
         {"name": "off", "enabled": False},
         *({"name": name, "schedule": "0 3 * * *"} for name in IDLE),
     ]
@@ -48,16 +34,7 @@ def site(daemons):
 def page(request, site, open_page, page_errors):
     page_errors.expected = ("400", "404", "409")
     site.request("POST", "resume", {"all": True})
-    page = open_page(site.url, **DEVICES[request.param])
-    page.press_at = page.touchscreen.tap if request.param == "touch" else page.mouse.click
-    return page
-
-
-def find_middle(target):
-    """Wait until the target takes clicks, and return its coordinates."""
-    target.hover()
-    box = target.bounding_box()
-    return box["x"] + box["width"] / 2, box["y"] + box["height"] / 2
+    return open_page(site.url, **DEVICES[request.param])
 
 
 def press(target):
@@ -71,26 +48,72 @@ def find_button(page, name):
     return page.get_by_role("button", name=name, exact=True)
 
 
-def test_a_second_click_neither_confirms_a_new_dialog_nor_falls_through_a_closed_one(site, page):
-    before = len(site.get("jobs/idle-0")["history"])
-    press(find_button(page, "Run idle-0"))
-    run = find_middle(find_button(page, "Run"))
-    page.evaluate(PUT_BUTTON_BELOW, run)
-    page.evaluate(NOTE_CLICKS)
-    page.evaluate(STOP_TIMERS)
-    for _ in range(2):
-        page.press_at(*run)
-    site.wait_for("jobs/idle-0", lambda job: len(job["history"]) == before + 1)
-    assert page.evaluate("reached") == ["Run"]
+def test_run_names_the_active_run_and_a_new_command_and_cancel_ends_the_chosen_run(site, open_page):
+    page = open_page(site.url)
+    dialog = page.get_by_role("dialog")
+    find_button(page, "Run swap").click()
+    expect(dialog).not_to_contain_text("is running")
+    site.request("POST", "jobs/swap/start")
+    expect(dialog).to_contain_text("Its concurrencyPolicy is Replace. A new run ends the active one.")
+    site.request("POST", "jobs/swap/cancel")
+    config = yaml.safe_load(site.config.read_text())
+    config["jobs"][2] |= {"command": "echo new", "params": {"DAY": {"default": "today"}}}
+    site.write(**config)
+    site.signal(signal.SIGHUP)
+    expect(dialog).to_contain_text("Since this dialog opened, swap has a new command; swap has new parameters.")
+    expect(dialog.locator("code")).to_have_text("echo new")
+    expect(page.get_by_label("DAY")).to_have_value("today")
+    confirm(page, "Cancel")
+
+    # The page learns of this run only when the dialog is confirmed.
+    find_button(page, "Run sync").click()
+    page.evaluate("() => { EventTarget.prototype.dispatchEvent = () => true }")
+    runs = [site.request("POST", "jobs/sync/start")["run_id"] for _ in range(3)]
+    site.wait_for("jobs/sync", lambda job: len(job.get("running_on", ())) == 3)
+    confirm(page)
+    expect(dialog).to_contain_text("sync has 3 active runs")
+    expect(dialog).to_contain_text("A new run starts beside it.")
 
     page.reload()
-    opener = find_middle(find_button(page, "Pause idle-1"))
-    page.evaluate(STOP_TIMERS)
-    page.press_at(*opener)
-    box = find_button(page, "Pause").bounding_box()
-    page.press_at(box["x"] + 9, box["y"] + 9)
-    expect(page.get_by_label("For")).to_be_focused()
-    assert site.get("jobs/idle-1")["paused"] is None
+    find_button(page, "Cancel sync").click()
+    for run in (runs[0], runs[2]):
+        dialog.get_by_label(run).uncheck()
+    confirm(page, "Cancel the selected")
+    expect(page.locator("#toasts")).to_have_text("Cancelled 1 of 3 runs of sync")
+    site.wait_for("jobs/sync", lambda job: {run["run_id"] for run in job["running_on"]} == {runs[0], runs[2]})
+    site.request("POST", "jobs/sync/cancel")
+    site.wait_for("jobs/sync", lambda job: not job["running"])
+
+
+def test_a_selection_outlasts_a_search_and_a_note_outlasts_a_lost_network_and_a_question(site, open_page, page_errors):
+    page_errors.expected = ("ERR_FAILED",)
+    for name in IDLE[6:8]:
+        site.request("POST", "pause", {"jobs": [name], "durationSeconds": 86_400, "note": f"for {name}"})
+    page = open_page(site.url)
+    dialog, selection = page.get_by_role("dialog"), page.get_by_role("group", name="Selected jobs")
+    for name in IDLE[6:8]:
+        page.get_by_role("searchbox").fill(name)
+        page.get_by_label(f"Select {name}").check()
+    expect(page.locator("[data-filter=paused] b")).to_have_text("1")
+    expect(selection).to_contain_text("2 jobs selected (not in this list: idle-6)")
+    find_button(selection, "Pause…").click()
+    expect(dialog.locator(".note")).to_contain_text(["idle-6 is already paused", "idle-7 is already paused"])
+    page.get_by_label("Note").fill("new disks")
+    confirm(page, "Pause")
+    expect(dialog).to_contain_text("Shorten these pauses?")
+    confirm(page, "Cancel")
+    expect(page.get_by_label("Note")).to_have_value("new disks")
+    page.route(match_path("pause"), lambda route: route.abort())
+    confirm(page, "Pause")
+    expect(dialog.get_by_role("alert")).to_contain_text("the command may have taken effect")
+    expect(page.get_by_label("Note")).to_have_value("new disks")
+    confirm(page, "Cancel")
+
+    page.locator("[data-job=idle-7] .name").click()
+    find_button(page.locator("#drawer"), "Mute…").click()
+    expect(dialog).to_be_visible()
+    page.go_back()
+    expect(dialog).to_have_count(0)
 
 
 def test_a_stale_question_cancels_no_later_run(site, page):
