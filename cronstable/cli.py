@@ -1,5 +1,6 @@
 """The entry point of the command ``cronstable``. The commands belong to the daemon, and are imported on use."""
 
+import atexit
 import gc
 import os
 import sys
@@ -8,7 +9,7 @@ lazy from importlib.util import find_spec
 
 from cronstable import __version__
 lazy from cronstable.system.tls.trust import share_trust_with_libraries
-lazy from cronstable_daemon.cli.main import run
+lazy from cronstable_daemon.cli.main import is_query, run
 
 SYSTEM_ZONES = "/usr/share/zoneinfo"
 
@@ -21,9 +22,22 @@ def main() -> int:
         return 0
     # Imports and loading create many objects but little garbage. The daemon sets its own threshold once it has loaded.
     gc.set_threshold(100_000)
+    _choose_import_mode(arguments)
     skip_optional_imports()
     prefer_system_zones()
     return run(arguments, _prepare_tls)
+
+
+def _choose_import_mode(arguments: list[str]) -> None:
+    """Let a query import only the modules that it calls, which halves its CPU time. ``cli/loading.py`` may end that.
+
+    All else imports at once, whatever ``PYTHON_LAZY_IMPORTS`` says: a daemon must need no first import in an emergency.
+    """
+    sys.set_lazy_imports("normal")
+    if is_query(arguments):
+        sys.set_lazy_imports("all")
+        # The interpreter's final collections would only free memory. It still flushes stdout and stderr.
+        atexit.register(gc.freeze)
 
 
 def _prepare_tls() -> None:

@@ -28,7 +28,9 @@ def list_builtins():
 def use_module(monkeypatch, module):
     monkeypatch.setitem(sys.modules, MODULE, module)
     info = manager.PluginInfo("acme", "acme-rule", "1.0", MODULE, builtin=False)
-    monkeypatch.setattr(manager, "discover", lambda *_: [*list_builtins(), DiscoveredPlugin(info, namespace=module)])
+    monkeypatch.setattr(
+        manager, "discover", lambda *_, **__: [*list_builtins(), DiscoveredPlugin(info, namespace=module)]
+    )
     return manager.load_plugins({})
 
 

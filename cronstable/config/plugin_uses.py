@@ -15,6 +15,7 @@ from cronstable.config.model import Config, Findings, LoadResult, PluginUse
 from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Job
+from cronstable.plugin.descriptors import ServiceProvider
 from cronstable.plugin.hints import REPORTING_KEYS
 from cronstable.plugin.manager import Plugins, Provided
 lazy from cronstable.plugin.factories import find_import_error
@@ -50,12 +51,19 @@ def import_used(result: LoadResult, *, offline: bool) -> LoadResult:
 
     findings = Findings(offline)
     for use in result.config.plugin_uses:
+        if _is_builtin_service(use.provided):
+            continue
         if (error := find_import_error(use.provided)) is not None:
             for problem in describe_plugin_failure(use.path, use.provided.plugin, error):
                 findings.add_problem(problem, use.file, use.line, use.column, use.provided.plugin.distribution)
     known = {finding.message for finding in result.findings}  # The load may have skipped the same library.
     new = [finding for finding in findings.sorted() if finding.message not in known]
     return replace(result, config=None if findings.has_errors else result.config, findings=(*result.findings, *new))
+
+
+def _is_builtin_service(provided: Provided[Any]) -> bool:
+    """Such a service needs only the host's libraries, and the web server's import would double a validation's time."""
+    return provided.plugin.builtin and isinstance(provided.descriptor, ServiceProvider)
 
 
 def _list_always_used(plugins: Plugins) -> list[Provided[Any]]:

@@ -43,24 +43,13 @@ class State(StrEnum):
 _RANKS: Final[Mapping[str, int]] = {state: rank for rank, state in enumerate(State)}
 _JOB_STATES: Final = {"not done": State.TO_REPAIR, "unknown": State.INTERRUPTED}
 """The values of a job's ``state`` in JSON that are not shown as they are."""
-_OUTCOME_STATES: Final[Mapping[str, State]] = {
-    Outcome.SUCCESS: State.OK,
-    Outcome.FAILURE: State.FAILED,
-    Outcome.UNKNOWN: State.INTERRUPTED,
-    Outcome.CANCELLED: State.CANCELLED,
+_OUTCOME_STATES: Final = {
+    "success": State.OK,
+    "failure": State.FAILED,
+    "unknown": State.INTERRUPTED,
+    "cancelled": State.CANCELLED,
 }
-_KIND_STATES: Final = {
-    RowKind.MISSED: State.MISSED,
-    RowKind.NOT_HERE: State.MAY_HAVE_RUN,  # on another node
-    RowKind.DISMISSAL: State.DISMISSED,
-}
-_SKIP_STATES: Final[Mapping[str | None, State]] = {
-    Reason.FATE_UNKNOWN: State.MAY_HAVE_RUN,
-    Reason.CLAIMED_NOT_STARTED: State.MAY_HAVE_RUN,
-    Reason.CANCELLED: State.CANCELLED,
-    STUCK: State.STUCK,
-}
-"""The skips whose reason says more than their kind."""
+"""The keys are the values of ``Outcome``. Naming that class here would make `status` import the model of runs."""
 PARENT_NOT_OK: Final = "parent-not-ok"
 """The ``skip_cause`` of an occurrence whose parent has no success."""
 
@@ -88,8 +77,22 @@ def name_skip(reason: str | None, detail: str | None = None, cause: str | None =
     """Return the word that people see for a skip. ``detail`` and ``cause`` are those of an admission rule."""
     if reason == Reason.NOT_ADMITTED and _is_blocked(cause, detail):
         return State.BLOCKED
-    kind = classify_row(Outcome.SKIPPED, fail_reason=None, skip_reason=reason)
-    return _SKIP_STATES.get(reason) or _KIND_STATES.get(kind, State.SKIPPED)
+    # These reasons say more than their kind.
+    if reason in (Reason.FATE_UNKNOWN, Reason.CLAIMED_NOT_STARTED):
+        return State.MAY_HAVE_RUN
+    if reason == Reason.CANCELLED:
+        return State.CANCELLED
+    if reason == STUCK:
+        return State.STUCK
+    match classify_row(Outcome.SKIPPED, fail_reason=None, skip_reason=reason):
+        case RowKind.MISSED:
+            return State.MISSED
+        case RowKind.NOT_HERE:
+            return State.MAY_HAVE_RUN  # on another node
+        case RowKind.DISMISSAL:
+            return State.DISMISSED
+        case _:
+            return State.SKIPPED
 
 
 def _is_blocked(cause: str | None, detail: str | None) -> bool:

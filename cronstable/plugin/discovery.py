@@ -6,7 +6,7 @@ distribution, and hides identical entries of two distributions.
 
 from collections.abc import Callable, Sequence
 from email.parser import HeaderParser
-from importlib.metadata import Distribution, EntryPoint, entry_points
+from importlib.metadata import Distribution, EntryPoint, distributions, entry_points
 
 from msgspec import Struct
 from stevedore.extension import ExtensionManager
@@ -46,13 +46,15 @@ class DiscoveredPlugin(Struct, frozen=True):
     took: float | None = None
 
 
-def discover(disabled: frozenset[str], timer: Callable[[], float] | None = None) -> tuple[DiscoveredPlugin, ...]:
-    """Import all installed plugins, and return them by name and distribution. Broken plugins do not raise.
+def discover(
+    disabled: frozenset[str], timer: Callable[[], float] | None = None, *, only_builtin: bool = False
+) -> tuple[DiscoveredPlugin, ...]:
+    """Import the installed plugins, and return them by name and distribution. Broken plugins do not raise.
 
     The built-in ones come first, so that the side effects of another import cannot disturb them. If two other
     distributions use the same plugin name, neither is imported.
     """
-    loader = _PluginLoader(disabled, timer)
+    loader = _PluginLoader(disabled, timer, only_builtin=only_builtin)
     loaded = {id(extension.entry_point): extension.plugin for extension in loader.extensions}
     found = []
     for entry in loader.found:
@@ -107,14 +109,21 @@ class _TrackedEntryPoint(EntryPoint):
                 vars(self).update(took=timer() - begin)
 
 
+def _list_builtin(group: str) -> Sequence[EntryPoint]:
+    """Read only the host's own entry points, which is much faster than a search of all distributions."""
+    host = next(iter(distributions(name=HOST_DISTRIBUTION)), None)
+    return () if host is None else host.entry_points.select(group=group)
+
+
 def _explain_duplicate(name: str, entries: list[_TrackedEntryPoint]) -> str:
     claimants = join_words(f"{entry.plugin.distribution} {entry.plugin.version}" for entry in entries)
     return f"the name {name!r} is claimed by {claimants}"
 
 
 class _PluginLoader(ExtensionManager[object]):
-    def __init__(self, disabled: frozenset[str], timer: Callable[[], float] | None) -> None:
+    def __init__(self, disabled: frozenset[str], timer: Callable[[], float] | None, *, only_builtin: bool) -> None:
         self.found: tuple[_TrackedEntryPoint, ...] = ()
+        self._only_builtin = only_builtin
         self._disabled = disabled
         self._timer = timer
         # Each entry records its own failure, so stevedore need not log it.
@@ -122,7 +131,7 @@ class _PluginLoader(ExtensionManager[object]):
 
     def list_entry_points(self) -> list[EntryPoint]:
         """Return the entry points that are enabled and keep their name."""
-        listed = entry_points(group=self.namespace)
+        listed = _list_builtin(self.namespace) if self._only_builtin else entry_points(group=self.namespace)
         origins = {each: _read_metadata(each, "Name", "Version") for each in {entry.dist for entry in listed}}
         entries = [_TrackedEntryPoint(entry, origins[entry.dist], self._timer) for entry in listed]
         entries.sort(key=lambda entry: (not entry.plugin.builtin, entry.name, entry.plugin.distribution, entry.value))

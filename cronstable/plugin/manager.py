@@ -142,8 +142,9 @@ def load_plugins(
     *,
     timer: Callable[[], float] | None = None,
     trace_to: TextIO | None = None,
+    only_builtin: bool = False,
 ) -> Plugins:
-    """Load and validate all installed plugins. Record failures in ``health`` instead of raising.
+    """Load and validate all installed plugins, or only the built-in ones. Record failures in ``health``.
 
     If CRONSTABLE_TRACE_PLUGINS is set and not ``0``, write a trace to ``trace_to`` (default: stderr). The trace
     includes import times if there is a ``timer``, which returns seconds.
@@ -151,7 +152,8 @@ def load_plugins(
     disabled = frozenset(filter(None, map(str.strip, environ.get(DISABLED_VARIABLE, "").split(","))))
     catalogue = _PluginManager(hookspecs.PROJECT)
     catalogue.add_hookspecs(hookspecs)
-    loaded = [_load(catalogue, entry) for entry in discover(disabled, timer)]
+    discovered = discover(disabled, timer, only_builtin=only_builtin)
+    loaded = [_load(catalogue, entry) for entry in discovered]
     resolve_conflicts(loaded)
     if environ.get(TRACE_VARIABLE, "0") not in ("", "0"):
         _trace(loaded, trace_to or sys.stderr)

@@ -12,7 +12,7 @@ from typing import Final, NoReturn
 lazy import logging
 lazy import socket
 
-from cronstable_daemon.cli.registry import COMMANDS, COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, USAGE, Task
+from cronstable_daemon.cli.registry import COMMANDS, COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, QUERIES, USAGE, Task
 from cronstable_daemon.start.refusal import print_refusal
 from cronstable_daemon.system.signals import handle_early_signals
 lazy from cronstable import __version__
@@ -130,6 +130,12 @@ def run(arguments: Sequence[str], prepare_tls: Callable[[], None] = lambda: None
         # A reader such as head closed the pipe. Redirect stdout so that the flush at exit does not fail too.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return OK
+
+
+def is_query(arguments: Sequence[str]) -> bool:
+    """Return True if the command line names one of the ``QUERIES``."""
+    words = _find_subcommand(arguments)
+    return bool(words) and words[0] in QUERIES
 
 
 def _show_tracebacks(*, has_log: bool) -> None:

@@ -16,20 +16,18 @@ from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.lengths import parse_seconds
 from cronstable.cron.lint import get_zone_name
+from cronstable_daemon.cli.fires import Fire, localize_times, print_fires
 from cronstable_daemon.cli.job_names import suggest_job
 from cronstable_daemon.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable_daemon.cli.schedule_tools import (
-    Fire,
     check_quoting,
     describe_job_schedule,
     describe_waits,
     format_error,
     format_rfc3339,
     iterate_times,
-    localize_times,
     parse_argument,
     parse_start,
-    print_fires,
     read_clock,
     read_iso,
     warn_of_unnamed_hash,

@@ -95,3 +95,6 @@ COMMANDS: Final = {
     "duplicates": Subcommand(Task.PLAN, "list jobs that run the same command", "remote.plan:duplicates_command"),
 }
 """Our commands by name, in the order of ``--help``."""
+
+QUERIES: Final = frozenset({"actions", "audit", "health", "list", "next", "runs", "status", "why"})
+"""The commands that print an answer and end. They run no job and write no file, so all their imports may be lazy."""

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from ssl import create_default_context
 from typing import Any, Final
 
 lazy import certifi
@@ -29,6 +28,9 @@ SYSTEM_BUNDLES: Final = (
 
 _UNUSABLE: Final = (FileNotFoundError, NotADirectoryError, IsADirectoryError, PermissionError, ssl.SSLError)
 """The errors for which a source is skipped. Others, such as the limit of open files, may be gone at the next try."""
+
+_create_python_context: Final = ssl.create_default_context
+"""Python's own function. An import of it could be lazy, and would then find our replacement."""
 
 _CERTIFICATE: Final = re.compile(rb"-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]+-----END [A-Z0-9 ]*CERTIFICATE-----")
 _HASHED_NAME: Final = "[0-9a-f]" * 8 + ".[0-9]*"
@@ -126,7 +128,7 @@ def _list_paths(with_certifi: bool) -> list[str]:
 
 
 def _create_library_context(purpose: ssl.Purpose = ssl.Purpose.SERVER_AUTH, **cas: Any) -> ssl.SSLContext:
-    context = create_default_context(purpose, **cas)
+    context = _create_python_context(purpose, **cas)
     context.verify_flags &= ~ssl.VerifyFlags.VERIFY_X509_STRICT
     if purpose is ssl.Purpose.SERVER_AUTH and not any(cas.values()):
         _add_cas(context, with_certifi=False)

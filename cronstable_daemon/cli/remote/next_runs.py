@@ -11,12 +11,13 @@ import click
 
 from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.cron.expression import ClockMark
+from cronstable_daemon.cli.fires import Fire
 from cronstable_daemon.cli.next_runs import JobLookup, OccurrenceQuery, Preview, preview_from_config, show_next
 from cronstable_daemon.cli.registry import DEFAULT_CONFIG
 from cronstable_daemon.cli.remote.client import ErrorResponse, NodeClient, NodeError, to_object
 from cronstable_daemon.cli.remote.error_hints import fetch_suggestion
 from cronstable_daemon.cli.remote.node_options import EPILOG, JOB, URL_VARIABLE, build_query, open_node, select_node
-from cronstable_daemon.cli.schedule_tools import Fire, format_rfc3339, parse_zone, read_clock, read_iso
+from cronstable_daemon.cli.schedule_tools import format_rfc3339, parse_zone, read_clock, read_iso
 from cronstable_daemon.http_api.schedules import OccurrenceJson, PreviewJson
 lazy from cronstable_daemon.cli.remote import next_starts
 

@@ -28,7 +28,7 @@ from cronstable_daemon.cli.required_config import require_config
 from cronstable_daemon.http_api.jobs import JobJson
 from cronstable_daemon.http_api.node import WhoamiJson
 from cronstable_daemon.http_api.user_socket import USER_SOCKET
-lazy from cronstable_daemon.cli.loading import load_section
+lazy from cronstable_daemon.cli.loading import load_builtin_section
 lazy from cronstable_daemon.loading.loaders import create_loader, load_plugins_and_warn
 
 URL_VARIABLE: Final = "CRONSTABLE_URL"
@@ -170,7 +170,7 @@ def _has_own_jobs() -> bool:
 
 def _read_web_section(path: str) -> tuple[str, Mapping[str, Json], str | None]:
     """Return a configuration's first address, its section ``web``, and the file of its certificate."""
-    config = load_section(path, "web").config
+    config = load_builtin_section(path, "web").config
     if config is None or "web" not in config.sections or "${" in str(config.sections["web"].get("listen")):
         config = require_config(path)  # Its findings may say why.
     web = config.sections.get("web", {})

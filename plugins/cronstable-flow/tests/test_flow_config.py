@@ -196,7 +196,7 @@ def test_another_plugin_cannot_take_a_key(load_jobs, monkeypatch, path):
         for name, hooks in (("acme", Other()), ("flow", cronstable_flow))
     ]
     builtins = [each for each in manager.discover(frozenset()) if each.plugin.builtin]
-    monkeypatch.setattr(manager, "discover", lambda *_: [*builtins, *found])
+    monkeypatch.setattr(manager, "discover", lambda *_, **__: [*builtins, *found])
     plugins = manager.load_plugins({})
     (warning,) = plugins.list_warnings()
     assert f"cannot be used: the configuration key {path!r} belongs to cronstable-flow" in warning

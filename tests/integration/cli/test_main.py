@@ -12,6 +12,7 @@ from cronstable_daemon.cli.registry import COMMANDS
 
 pytestmark = pytest.mark.slow
 
+WEB = "web: {listen: ['unix:///nowhere/web.sock']}\n"
 GOOD = "jobs:\n  - name: a\n    command: 'true'\n    schedule: '* * * * *'\n"
 ON_DEMAND = (
     "aiosmtplib apprise celery fsspec holidays httpx icalendar jinja2 kubernetes oncalendar opentelemetry "
@@ -24,13 +25,22 @@ from cronstable.cli import main
 
 os.environ["OWN_PID"] = str(os.getpid())
 main()
-print(*sys.modules)
+print(*sys.modules, f"lazy:{sys.get_lazy_imports()}")
+"""
+PLUGIN = """
+import acme_side_effect
+from cronstable.api import ConfigFragment, hookimpl
+
+@hookimpl
+def cronstable_config_fragments():
+    yield ConfigFragment(id="https://acme.example/colour", schemas={"web.colour": {"type": "string"}})
 """
 
 
-def list_loaded_modules(*arguments: str) -> set[str]:
+def list_loaded_modules(*arguments: str, **variables: str) -> set[str]:
+    """Return the modules of a process at its end, and its mode of imports as ``lazy:MODE``."""
     command = [sys.executable, "-c", LIST_MODULES, *arguments]
-    return set(subprocess.check_output(command, text=True, timeout=60).split())
+    return set(subprocess.check_output(command, text=True, timeout=60, env=os.environ | variables).split())
 
 
 @pytest.mark.parametrize(("variables", "offset"), [({}, "+0900"), ({"PYTHONTZPATH": ""}, "+0100")])
@@ -67,22 +77,55 @@ def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:
     [
         ("-v -c {file}", "anyio asyncio click rich cronstable.model.admission cronstable.model.runs"),
         ("--log-level none", "click msgspec pluggy cronstable.model cronstable_daemon.cli.remote.client"),
-        ("status --socket {file}.sock", "anyio jsonschema yaml pluggy stevedore cronstable_fs"),
+        ("status --socket {file}.sock", "anyio jsonschema yaml pluggy cronstable.model.job cronstable.cron.expression"),
+        ("runs -c {file}", "anyio croniter cronstable_fs cronstable.model.runs"),
+        ("next a --socket {file}.sock", "anyio jsonschema yaml pluggy cronstable.model.job"),
         ("health --socket {file}.sock", "anyio jsonschema"),
     ],
 )
 def test_a_command_loads_only_what_it_uses(tmp_path: Path, arguments: str, unused: str) -> None:
-    (file := tmp_path / "a.yaml").write_text(GOOD)
+    (file := tmp_path / "a.yaml").write_text(WEB + GOOD)
     loaded = list_loaded_modules(*arguments.format(file=file).split())
     assert "cronstable_daemon.cli.main" in loaded
     assert loaded.intersection(f"{unused} {ON_DEMAND} cronstable_daemon.engine aiohttp psutil".split()) == set()
+
+
+@pytest.mark.parametrize("command", ["simulate", "try", "once"])
+def test_a_command_that_runs_jobs_has_no_lazy_imports(command: str) -> None:
+    assert "lazy:normal" in list_loaded_modules(command, "--help", PYTHON_LAZY_IMPORTS="all")
+
+
+@pytest.mark.parametrize("command", ["status", "next"])
+def test_a_query_ends_its_lazy_imports_before_a_plugin_loads(tmp_path: Path, install, command: str) -> None:
+    install("acme", PLUGIN)
+    folder = tmp_path / "installed" / "acme"
+    (folder / "acme_side_effect.py").touch()
+    (file := tmp_path / "a.yaml").write_text("web: {listen: ['unix:///nowhere/web.sock'], colour: red}\n" + GOOD)
+    assert "acme_side_effect" in list_loaded_modules(command, "-c", str(file), PYTHONPATH=str(folder))
+
+
+def test_a_query_can_build_a_tls_context() -> None:
+    # A lazy name of the function that the entry point replaces would lead to the replacement itself.
+    script = """
+import resource, sys
+from cronstable.cli import main
+
+resource.setrlimit(resource.RLIMIT_DATA, (256 << 20, 256 << 20))  # That recursion ends only with the memory.
+main()
+import ssl
+
+print(sys.get_lazy_imports(), ssl.create_default_context().check_hostname)
+"""
+    command = [sys.executable, "-c", script, "health", "--help"]
+    assert subprocess.check_output(command, text=True, timeout=60).endswith("all True\n")
 
 
 @pytest.mark.parametrize("has_web", [False, True])
 def test_a_daemon_that_runs_one_command_loads_only_what_it_uses(tmp_path: Path, has_web: bool) -> None:
     web = "web: {listen: ['http://127.0.0.1:0']}\n" if has_web else ""
     (file := tmp_path / "a.yaml").write_text(web + "jobs: [{name: stop, command: kill $OWN_PID, schedule: '@reboot'}]")
-    loaded = list_loaded_modules("-c", str(file))
+    loaded = list_loaded_modules("-c", str(file), PYTHON_LAZY_IMPORTS="all")
+    assert "lazy:normal" in loaded
     unused = "click rich cronstable.testing cronstable_daemon.cli.remote.client cronstable_daemon.simulator.engine"
     assert "cronstable_daemon.features.control.feature" in loaded
     assert ("aiohttp" in loaded) == has_web

@@ -17,7 +17,7 @@ def install(monkeypatch, source):
     exec(source, vars(module))
     monkeypatch.setitem(sys.modules, "planted", module)
     found = DiscoveredPlugin(PluginInfo("planted", "acme", "1", "planted", builtin=False), namespace=module)
-    monkeypatch.setattr(manager, "discover", lambda *_: (*list_builtins(), found))
+    monkeypatch.setattr(manager, "discover", lambda *_, **__: (*list_builtins(), found))
 
 
 def list_cases(faults):
