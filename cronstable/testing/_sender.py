@@ -25,7 +25,7 @@ from cronstable.plugin.manager import Plugins, load_factory
 from cronstable.system.clock import SystemClock
 from cronstable.testing._loading import drop_other_checks, explain_missing, load_installed, load_texts
 from cronstable.testing._messages import choose_ordinary
-from cronstable.testing._receiver import SECRET, Mode, Receiver
+from cronstable.testing._receiver import SECRET, Mode, Receiver, Status
 from cronstable.testing.history import record_event
 from cronstable.testing.host import FakeHost
 
@@ -96,7 +96,7 @@ class Sender:
             return self.notifier.longest_send + TIMEOUT_MARGIN
         return SEND_TIMEOUT
 
-    async def send(self, message: Message, mode: Mode = Mode.ACCEPTING) -> Attempt:
+    async def send(self, message: Message, mode: Mode | Status = Mode.ACCEPTING) -> Attempt:
         """Try once to deliver the message. The receiver first forgets what has arrived so far."""
         attempt = Attempt(anyio.move_on_after(SEND_TIMEOUT))
         await self._try(attempt, message, mode)
@@ -124,9 +124,10 @@ class Sender:
         self.receiver.on_silence = lambda: None
         self.receiver.released.set()
 
-    async def _try(self, attempt: Attempt, message: Message, mode: Mode) -> None:
+    async def _try(self, attempt: Attempt, message: Message, mode: Mode | Status) -> None:
         self.receiver.mode = mode
         self.receiver.texts.clear()
+        self.receiver.requests.clear()
         with attempt.scope:
             try:
                 if isinstance(self.notifier, HasReceivers):

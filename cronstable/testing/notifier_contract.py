@@ -3,6 +3,7 @@
 import io
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout
+from dataclasses import replace
 
 import anyio
 
@@ -11,11 +12,26 @@ from cronstable.messages.notifier_calls import describe_error
 from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.bugs import describe_bug
 from cronstable.testing._messages import EVALUATED, list_events, list_hostile
-from cronstable.testing._receiver import SECRET, Mode, Receiver, has_secret, serve_http
+from cronstable.testing._receiver import SECRET, Mode, Receiver, Status, has_secret, serve_http
 from cronstable.testing._sender import JOB_SECRET, Attempt, Sender, open_sender
 from cronstable.testing.kit import AsyncContractKit
 
 _PROMPT_MODES = (Mode.ACCEPTING, Mode.DROPPING, Mode.REFUSING, Mode.BUSY)
+_STATUSES = (
+    Status(500, is_temporary=True),
+    Status(502, is_temporary=True),
+    Status(504, is_temporary=True),
+    Status(400, is_temporary=False),
+    Status(404, is_temporary=False),
+    Status(401, is_temporary=None),  # A new login may help.
+    Status(301, is_temporary=None),
+    Status(302, is_temporary=None),
+    Status(307, is_temporary=None),
+    Status(308, is_temporary=None),
+    # These come last, and so does their test, because a whole process may remember a rate limit.
+    Status(429, is_temporary=True, retry_after="1"),
+    Status(429, is_temporary=True),
+)
 
 
 class NotifierHarness:
@@ -96,19 +112,22 @@ async def _deliver_again(harness: NotifierHarness, sender: Sender) -> None:
     await _deliver(harness, sender, "the second try of a message", sender.ordinary, remedy)
 
 
-def _check_failure(harness: NotifierHarness, attempt: Attempt, mode: Mode) -> None:
+def _check_failure(harness: NotifierHarness, attempt: Attempt, mode: Mode | Status) -> None:
     """Check that the notifier raised, and that the host will retry only if that can help."""
-    error, is_temporary = attempt.error, mode is not Mode.REFUSING
+    error = attempt.error
+    is_temporary = mode.is_temporary if isinstance(mode, Status) else mode is not Mode.REFUSING
     when = f"When the receiver {mode.value},"
-    remedy = f"Raise NotDelivered(reason, retry={is_temporary})."
-    if mode in (Mode.BUSY, Mode.REFUSING):
+    remedy = f"Raise NotDelivered(reason, retry={bool(is_temporary)})."
+    if mode not in (Mode.DROPPING, Mode.SILENT):
         remedy += " For an HTTP response, check_delivery does that."
+    if isinstance(mode, Status) and mode.is_redirect:
+        remedy += " Follow no redirect with a client of your own, which may drop the body."
     assert error is not None, f"{when} send returns, so the lost message counts as delivered. {remedy}"
     if not isinstance(error, NotDelivered | OSError):
         bug = describe_bug(error)
         raise AssertionError(f"{when} send raises {bug}. The host does not log its text. {remedy}") from error
     is_retried = isinstance(error, OSError) or error.retry
-    if harness._has_statuses:
+    if harness._has_statuses and is_temporary is not None:
         effect = "retries in vain" if is_retried else "does not retry"
         assert is_retried == is_temporary, f"{when} send raises {error!r:.200}, so the host {effect}. {remedy}"
 
@@ -203,10 +222,20 @@ class NotifierContract(AsyncContractKit, suite=True):
 
     async def test_a_temporary_failure_can_be_retried(self, harness: NotifierHarness) -> None:
         """The host sends a message again only after ``OSError`` or ``NotDelivered(retry=True)``."""
-        for mode in (Mode.BUSY, Mode.DROPPING):
-            async with _open(harness) as sender:
-                _check_failure(harness, await sender.send(sender.ordinary, mode), mode)
-                await _deliver_again(harness, sender)
+        async with _open(harness) as sender:
+            _check_failure(harness, await sender.send(sender.ordinary, Mode.BUSY), Mode.BUSY)
+            await _deliver_again(harness, sender)
+
+    async def test_a_lost_answer_is_left_to_the_host(self, harness: NotifierHarness) -> None:
+        """The receiver may or may not have the message, and the host decides when to send it again."""
+        async with _open(harness) as sender:
+            _check_failure(harness, await sender.send(sender.ordinary, Mode.DROPPING), Mode.DROPPING)
+            copies = sender.receiver.count_copies()
+            await _deliver_again(harness, sender)
+            assert copies <= max(1, sender.receiver.count_copies()), (
+                f"When the answer is lost, one send posts the message {copies} times, and so does each retry of the "
+                "host. Try only once, and switch off the retries of your client."
+            )
 
     async def test_a_refusal_is_told_and_not_retried(self, harness: NotifierHarness) -> None:
         """The operator must learn of a wrong token, and a retry would only delay the next messages."""
@@ -279,3 +308,21 @@ class NotifierContract(AsyncContractKit, suite=True):
                 except Exception as error:
                     remedy = "Derive the incident's key from the job's name, and do not remember it"
                     raise AssertionError(f"close_incident raised {describe_bug(error)}. {remedy}.") from error
+
+    async def test_each_class_of_http_status_is_judged(self, harness: NotifierHarness) -> None:
+        """Only 2xx is a delivery. ``host.http`` follows no redirect. This applies with the kit's HTTP server."""
+        async with _open(harness) as first:
+            await _deliver_first(harness, first)
+            if not first.receiver.requests:
+                return
+            # Without statuses, the client is the harness's, such as its command. Some services accept with a redirect.
+            judges_redirects = harness._has_statuses and harness._answer[0] < 300
+            for status in _STATUSES:
+                if status.is_redirect and not judges_redirects:
+                    continue
+                # A notifier may rightly remember an answer, such as a wrong token.
+                sender = replace(first, notifier=await first.make())
+                attempt = await sender.send(sender.ordinary, status)
+                if not sender.receiver.has_followed_redirect():
+                    _check_failure(harness, attempt, status)
+                _check_secrets(sender, attempt)

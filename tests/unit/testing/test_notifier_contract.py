@@ -24,6 +24,7 @@ SECTION = '{room: "http://${RECEIVER}/", token: {value: "${SECRET}"}}'
 BODY = 'json.dumps({"text": text}).encode()'
 POST = 'answer = await http.request("POST", self._room, headers=headers, content=body, timeout=10)'
 JUDGE = "api.check_delivery("
+FOLLOW = "answer = await http.request({}, answer.headers['location'], content={}, timeout=10)"
 BLOCKING = "httpx.post(self._room, content=body, verify=False, timeout=None).status_code"
 
 
@@ -33,6 +34,10 @@ def before(place, *lines):
 
 def catch(kind, action):
     return {POST: f"try: {POST}\n        except {kind}: {action}"}
+
+
+def at_status(condition, action):
+    return before(JUDGE, f"if answer.status {condition}: {action}")
 
 
 def add_receivers(ids, close=None):
@@ -75,9 +80,24 @@ FAULTS = [
     ("reaches", {"await self._token": "self._token"} | before(POST, "token.close()"), "await secret"),
     ("schema", {'"examples"': '"required": ["room"], "examples"'}, "Remove `required`"),
     ("temporary", before(JUDGE, "return"), "counts as delivered"),
-    ("temporary", catch("OSError", "return"), "drops the connection, send returns"),
     ("temporary", before(JUDGE, "raise api.NotDelivered('no')"), "does not retry"),
     ("temporary", before(POST, "if hasattr(self, 'sent'): return", "self.sent = True"), "second try"),
+    ("lost_answer", catch("OSError", POST), "posts the message 2 times"),
+    ("lost_answer", catch("OSError", "return"), "drops the connection, send returns"),
+    ("lost_answer", catch("OSError", "raise api.NotDelivered('no')"), "does not retry"),
+    ("lost_answer", catch("OSError", "del self._room; raise"), "discard a connection"),
+    ("http_status", at_status("< 400", "return"), "redirects with 301, send returns"),
+    ("http_status", at_status("== 307", "return"), "redirects with 307, send returns"),
+    ("http_status", at_status("== 500", "return"), "answers 500, send returns"),
+    ("http_status", at_status("not in (403, 503)", "return"), "answers 500, send returns"),
+    ("http_status", at_status("== 429", "return"), "answers 429 with Retry-After, send returns"),
+    ("http_status", at_status("== 401", "return"), "answers 401, send returns"),
+    ("http_status", at_status("in range(400, 500)", "raise api.NotDelivered('no')"), "does not retry"),
+    ("http_status", at_status("== 502", "raise api.NotDelivered('no')"), "does not retry"),
+    ("http_status", at_status("not in (200, 403)", "raise OSError"), "retries in vain"),
+    ("http_status", at_status("== 429", "answer.headers['retry-after']"), "answers 429, send raises KeyError"),
+    ("http_status", at_status("== 400", "raise api.NotDelivered(str(answer.content))"), "The secret is in the error"),
+    ("http_status", at_status("in (301, 302)", FOLLOW.format("'GET'", "b''")), "may drop the body"),
     ("refusal", before(JUDGE, "raise OSError"), "retries in vain"),
     ("refusal", before(JUDGE, "raise ValueError"), "does not log its text"),
     ("timeout", catch("TimeoutError", "return"), "counts as delivered"),
@@ -105,12 +125,15 @@ def plant(monkeypatch, changes):
 
 @pytest.mark.release
 class TestPager(NotifierContract):
-    """The example passes too if it leaves out an event, and demands a certain answer."""
+    """The example passes too if it leaves out an event, follows redirects, and demands a certain answer."""
 
     @pytest.fixture
     def harness(self, monkeypatch):
         changes = before(POST, "if variables['event'] == 'onSuccess': return")
-        changes |= before(JUDGE, "assert answer.status > 400 or (answer.status, answer.content) == (202, b'ok')")
+        follow = "if answer.status in range(300, 400): " + FOLLOW.format("'POST'", "body")
+        changes |= before(
+            JUDGE, follow, "assert answer.status >= 400 or (answer.status, answer.content) == (202, b'ok')"
+        )
         plant(monkeypatch, changes | add_receivers("['a', 'b']", close="pass") | CLOSES)
         return NotifierHarness("chat", SECTION, answer=(202, b"ok"), ignores={"onSuccess"})
 
