@@ -220,7 +220,8 @@ def cronstable_check_jobs(jobs: Sequence[Job], sections: Mapping[str, Mapping[st
         @hookimpl
         def cronstable_check_jobs(jobs):
             for i, job in enumerate(jobs):
-                if "reboot" in job.command:
+                text = job.command if isinstance(job.command, str) else " ".join(job.command)
+                if "reboot" in text:
                     yield Problem(path=("jobs", i, "command"), message="no job may reboot the machine")
     """
 

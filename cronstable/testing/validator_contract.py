@@ -10,6 +10,7 @@ from cronstable.config import format_findings
 from cronstable.config.validation.conversion import Rule
 from cronstable.model.finding import Finding, KeyPath, Severity, format_key_path
 from cronstable.model.redaction import find_secret_sources
+from cronstable.testing._blame import check_blame
 from cronstable.testing._loading import name_files
 from cronstable.testing._variants import list_variants
 from cronstable.testing._watched_plugin import WatchedPlugin
@@ -128,6 +129,12 @@ class ValidatorContract(AsyncContractKit, suite=True):
         """The host follows a path as far as it can, so a wrong path gives a wrong line and no error."""
         for plugin in _load_each(harness):
             _check_paths(plugin)
+
+    async def test_a_finding_names_the_job_that_has_the_mistake(self, harness: ValidatorHarness) -> None:
+        """The position in a path counts all jobs, also those that the check skips."""
+        plugin = WatchedPlugin(harness._name)
+        for files in harness._configs:
+            check_blame(plugin, _remove_marks(files))
 
     async def test_the_argument_is_left_unchanged(self, harness: ValidatorHarness) -> None:
         """The daemon and the other validators use the same values."""

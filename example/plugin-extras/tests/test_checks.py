@@ -7,9 +7,12 @@ from cronstable.testing import ValidatorContract, ValidatorHarness
 JOBS = """
 jobs:
   - {name: bill, command: ./bill, schedule: "@daily", extrasTeam: billing}
-  - {name: clean, command: ./clean, schedule: "@daily"}  # problem: no team
+  - {name: clean, command: [./clean, --all], schedule: "@daily"}  # problem: no team
 """
-CRONTAB = "@daily ./bill  # problem: same command\n"
+CRONTAB = """
+@daily ./bill  # problem: same command
+@daily ./clean --all  # problem: same command
+"""
 
 
 class TestChecks(ValidatorContract):

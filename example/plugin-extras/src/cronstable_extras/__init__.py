@@ -1,5 +1,6 @@
 """Hooks for a job key, two checks, a service, a notifier and a command. The other modules load on demand."""
 
+import shlex
 from collections.abc import Iterable, Mapping, Sequence
 
 from cronstable.api import (
@@ -48,10 +49,12 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
 @hookimpl
 def cronstable_check_jobs(jobs: Sequence[Job]) -> Iterable[Problem]:
     """Warn about a crontab line that was left behind when its job moved to YAML."""
-    moved = {job.command: job.name for job in jobs if not job.options.from_crontab}
+    # A command that is written as a list arrives as a tuple.
+    commands = [job.command if isinstance(job.command, str) else shlex.join(job.command) for job in jobs]
+    moved = {commands[i]: job.name for i, job in enumerate(jobs) if not job.options.from_crontab}
     for i, job in enumerate(jobs):
-        if job.options.from_crontab and job.command in moved:
-            message = f"job `{moved[job.command]}` has the same command"
+        if job.options.from_crontab and commands[i] in moved:
+            message = f"job `{moved[commands[i]]}` has the same command"
             yield Problem(("jobs", i, "command"), message, Severity.ADVISORY, hint="remove one of the two")
 
 
