@@ -5,6 +5,8 @@ from functools import partial
 
 from cronstable.model.cluster_facts import ClusterFacts
 from cronstable.model.cluster_runs import JobRuns, Member
+from cronstable.model.cluster_view import SPREAD
+from cronstable.model.decision import Reason
 from cronstable.model.health import HealthJudge
 from cronstable.model.job import Job
 from cronstable.model.policies import ClusterPolicy
@@ -38,7 +40,7 @@ def make_judge(snapshot: HostSnapshot, node: str | None = None) -> HealthJudge:
         only_elsewhere=only_elsewhere,
         left_out=snapshot.left_out_jobs or (),
         stopped_jobs=snapshot.stopped_jobs,
-        stopped_policies=_list_stopped_policies(snapshot),
+        stopped_policies=_find_stopped_policies(snapshot),
         has_history=has_history,
         rows_kept=None if state is None else state.max_runs_per_job,
     )
@@ -59,16 +61,41 @@ def _get_own_runs(snapshot: HostSnapshot, job: Job, _node: str | None) -> JobRun
     return JobRuns(snapshot.history.get(job.name, ()), snapshot.last_runs.get(job.name), running)
 
 
-def _list_stopped_policies(snapshot: HostSnapshot) -> tuple[ClusterPolicy, ...]:
-    """Return the policies whose jobs no node can start, as far as this node sees."""
+def _find_stopped_policies(snapshot: HostSnapshot) -> dict[ClusterPolicy, str]:
+    """Return the policies whose jobs no node can start, as far as this node sees, each with the cause."""
+    cause = _explain_no_leader(snapshot)
+    if cause is None:
+        return {}
+    if _stops_prefer_leader_jobs(snapshot):
+        return {ClusterPolicy.LEADER: cause, ClusterPolicy.PREFER_LEADER: cause}
+    return {ClusterPolicy.LEADER: cause}
+
+
+def _explain_no_leader(snapshot: HostSnapshot) -> str | None:
+    """Return why no node is known to start ``Leader`` jobs, or None if one is."""
     view = snapshot.cluster
     if not snapshot.election_configured or snapshot.stopping:
-        return ()
-    if view is not None and view.distribution == "spread":
-        return () if view.quorate else (ClusterPolicy.LEADER,)
-    leader = None if view is None else view.leader
-    is_unavailable = view is not None and view.lease is not None and not view.available
-    if leader is None and (snapshot.drained or is_unavailable):
-        return ClusterPolicy.LEADER, ClusterPolicy.PREFER_LEADER
-    is_blocked = snapshot.blocked is not None and leader == snapshot.node_name
-    return (ClusterPolicy.LEADER,) if leader is None or is_blocked else ()
+        return None
+    if view is None:
+        return "the cluster backend is not running"
+    if view.leader is not None:
+        is_blocked = snapshot.blocked is not None and view.leader == snapshot.node_name
+        return "this node leads, but cannot start jobs" if is_blocked else None
+    if view.quorate:
+        return None if view.distribution == SPREAD else "nobody leads"
+    if view.lease is not None:
+        return "this node has no contact with the cluster's store"
+    if view.majority is None:
+        return Reason.NO_QUORUM.clause
+    return None if view.majority else "no node has a quorum, so nobody leads"
+
+
+def _stops_prefer_leader_jobs(snapshot: HostSnapshot) -> bool:
+    """Return True if no node leads, and this one does not start ``PreferLeader`` jobs in a leader's place."""
+    view = snapshot.cluster
+    if view is None:
+        return snapshot.drained
+    if view.leader is not None or view.distribution == SPREAD:
+        return False
+    is_unavailable = view.lease is not None and not view.available
+    return snapshot.drained or is_unavailable

@@ -34,7 +34,7 @@ class ClusterFacts(Struct, frozen=True, kw_only=True):
     only_elsewhere: Collection[str] = ()  # the jobs that other nodes have, and this one lacks
     left_out: Collection[str] = ()  # the jobs that errors in the files have left out
     stopped_jobs: Mapping[str, str] = {}
-    stopped_policies: Collection[ClusterPolicy] = ()
+    stopped_policies: Mapping[ClusterPolicy, str] = {}  # those whose jobs no node can start, each with the cause
     has_history: bool = False  # this node's state store has the rows of all nodes
     rows_kept: int | None = None
 

@@ -86,6 +86,8 @@ class ClusterView:
     ``store_error``: why the lease or the claim log cannot be read or written, or None.
     ``store_warning``: a problem of a working store, such as a rollback, with its remedy, or None.
     ``restore_warning``: why a restore of the store could go unnoticed, with the remedy, or None.
+    ``majority``: only for display, while this node has no quorum. The sorted names of the nodes that have one; without
+    ``spread``, the first of them leads. Empty if no node has a quorum, and None if this node cannot tell.
     """
 
     backend: str
@@ -117,6 +119,7 @@ class ClusterView:
     store_error: str | None = None
     store_warning: str | None = None
     restore_warning: str | None = field(default=None, compare=False, repr=False)
+    majority: tuple[str, ...] | None = field(default=None, repr=False)
 
     @property
     def conflict(self) -> bool:

@@ -20,7 +20,7 @@ from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger, had_noth
 
 @dataclass(frozen=True, slots=True)
 class JobHealth:
-    """A job's health. ``incident`` is the row that explains it. ``note`` says that the job is held or has no node.
+    """A job's health. ``incident`` is the row that explains it. ``note``: why it is held, or no node starts it.
 
     Two fields hold what is to repair. ``undone`` has the occurrences that no later run has made up for, oldest first.
     ``unrecovered`` has the rows that need a person otherwise. Each item has a node if every node runs the job itself.
@@ -279,11 +279,13 @@ class HealthJudge:
         for _, series in undone:
             if series.row is not None:
                 return JobHealth("undone", series.row)
-        if is_active and self._is_blocked(job, runs):
+        if is_active and (cause := self._explain_no_leader(job, runs)):
+            return JobHealth("blocked", note=cause)
+        if is_active and self._is_blocked_by_parent(job, runs):
             return JobHealth("blocked")
         if self._explain_no_node(job):
             return JobHealth("blocked")
-        if undone:  # These times have no row. The two conditions above would say why.
+        if undone:  # These times have no row. The conditions above would say why.
             return JobHealth("undone")
         return self._judge_by_alert(job, runs)
 
@@ -319,12 +321,15 @@ class HealthJudge:
         by_attempt = {(each.scheduled_at, each.attempt): each.since for each in waiting if each.pool is not None}
         return list(by_attempt.values())
 
-    def _is_blocked(self, job: Job, runs: JobRuns) -> bool:
-        """Return True if the job cannot start, for lack of a leader or of a parent's success."""
-        is_due = job.schedule.timed and job.name not in self._facts.paused and not runs.running
-        is_stopped = is_due and job.options.cluster_policy in self._facts.stopped_policies
-        if is_stopped and job.windows.pausing.find_span(self._facts.now) is None:
-            return True
+    def _explain_no_leader(self, job: Job, runs: JobRuns) -> str | None:
+        """Return why no leader will start the job's next occurrence, or None."""
+        cause = self._facts.stopped_policies.get(job.options.cluster_policy)
+        if cause is None or runs.running or not job.schedule.timed:
+            return None
+        is_paused = job.name in self._facts.paused or job.windows.pausing.find_span(self._facts.now) is not None
+        return None if is_paused else cause
+
+    def _is_blocked_by_parent(self, job: Job, runs: JobRuns) -> bool:
         return bool(self._list_series(self._facts.blocked_jobs, job)) or self._lacks_parent(job, runs)
 
     def _explain_other_server(self, job: Job) -> str | None:

@@ -4,7 +4,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from cronstable_daemon.http_api.common import ErrorJson, JsonObject, LimitedJson, one_of
+from cronstable_daemon.http_api.common import ErrorJson, JsonObject, LimitedJson, OnlyTrue, one_of
 from cronstable_daemon.http_api.strangers import Public
 
 
@@ -104,6 +104,7 @@ class WhoamiJson(TypedDict):
     refusal: NotRequired[
         Public[Annotated[ErrorJson, Meta(description="Why a caller without a token lacks the other scopes.")]]
     ]
+    noTokens: NotRequired[Public[Annotated[OnlyTrue, Meta(description="No token can lift the `refusal`.")]]]
 
 
 class OpenApiJson(TypedDict):

@@ -93,6 +93,9 @@ class ClusterSummaryJson(TypedDict):
     quorate: NotRequired[Public[bool]]
     is_leader: NotRequired[Public[bool]]
     leader: NotRequired[Public[str | None]]
+    majority: NotRequired[
+        Public[Annotated[list[str], Meta(description="The nodes that have a quorum, if this one has none and knows.")]]
+    ]
     never_leads: NotRequired[Public[Annotated[OnlyTrue, Meta(description="This node has `cluster.neverLead`.")]]]
     has_prefer_leader_jobs: NotRequired[
         Public[Annotated[OnlyTrue, Meta(description="Only sent while there is no quorum.")]]
@@ -122,6 +125,7 @@ class NodeCountsJson(TypedDict):
     unknown: NotRequired[
         Public[Annotated[list[str], Meta(description="The nodes of which this node can have no news.")]]
     ]
+    stopped: NotRequired[Public[Annotated[list[str], Meta(description="The stopped nodes that count in `total`.")]]]
     never_leading: NotRequired[Public[list[str]]]
 
 

@@ -11,7 +11,7 @@ LEADER: Final = "leader"
 
 
 def format_nodes(nodes: NodeCountsJson) -> str:
-    """Count the nodes, and name those that are silent, drained or unknown."""
+    """Count the nodes, and name those that are silent, stopped, drained or unknown."""
     unknown = nodes.get("unknown", ())
     noun = "node" if nodes["total"] == 1 else "nodes"
     parts = [f"{nodes['up']} of {nodes['total']} {noun} {'known to be up' if unknown else 'up'}"]
@@ -20,6 +20,7 @@ def format_nodes(nodes: NodeCountsJson) -> str:
         if since := row["since"]:
             text += f" since {datetime.fromisoformat(since):%Y-%m-%dT%H:%M}:00Z"
         parts.append(text)
+    parts += [f"{name} stopped" for name in nodes.get("stopped", ())]
     parts += [f"{name} drained" for name in nodes["drained"]]
     parts += [f"{name} unknown" for name in unknown]
     return "; ".join(parts)

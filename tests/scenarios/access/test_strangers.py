@@ -28,6 +28,7 @@ ADDED = {
     *("word", "explanation", "explanation (hidden)", "short_explanation", "late_at", "late_text"),
     "cronstable_nodes_muted_until_timestamp_seconds",
     "/schedule/next",
+    *("noTokens", "majority", "stopped"),
 }
 """The fields, metrics and routes that strangers get on purpose, and did not get from 3.0."""
 MONITORED = {

@@ -2,10 +2,15 @@
 
 import json
 
-from cronstable.api import CancelRun, Refused
+import pytest
+
+from cronstable.api import CancelRun, Refused, make_judge
 from cronstable.testing.clock import until
-from cronstable_daemon.builtin.web.documents.health import list_problems
+from cronstable_daemon.builtin.web.documents.cluster_runs import describe_members
+from cronstable_daemon.builtin.web.documents.health import count_nodes, list_problems
 from cronstable_daemon.builtin.web.documents.peer_conditions import describe_peers
+from cronstable_daemon.builtin.web.documents.summary import summarize
+from cronstable_daemon.builtin.web.documents.troubles import list_troubles
 from tests.daemons import virtual
 from tests.gossip import Gossip, GossipNode, every
 
@@ -14,6 +19,62 @@ JOB = every("job", "* * * * *")
 
 def get_conditions(node):
     return describe_peers(node.snapshot())
+
+
+def get_troubles(node):
+    snapshot = node.snapshot()
+    troubles = list_troubles(summarize(snapshot, snapshot.at) | count_nodes(snapshot))
+    return {each["reason"]: each["message"] for each in troubles}
+
+
+def judge(node):
+    snapshot = node.snapshot()
+    health = make_judge(snapshot).judge(snapshot.jobs["job"])
+    return health.name, health.note
+
+
+@pytest.mark.parametrize(
+    ("distribution", "place", "roles"),
+    [("single-leader", "; a leads, ", ["leader", "follower", None]), ("spread", " run on a, b", ["member"] * 3)],
+)
+@virtual
+async def test_a_node_in_the_minority_says_whether_the_jobs_run_elsewhere_or_nowhere(distribution, place, roles):
+    async with Gossip(every("job", "@yearly"), distribution=distribution).running() as world:
+        _, b = await world.start("a"), await world.start("b")
+        world.jobs = [*world.jobs, every("extra", "@yearly")]
+        c = await world.start("c")
+        await world.wait_until(10)
+        assert place in get_troubles(c)["leader"]
+        assert judge(c) == ("ok", None)
+        assert [each["role"] for each in describe_members(c.snapshot())["members"]] == roles
+        b.kill()
+        await world.wait_until(80)
+        troubles = get_troubles(c)
+        assert list(troubles) == ["leader", "nodes", "different-jobs"]
+        assert troubles["leader"] == "no quorum: nobody leads, so Leader jobs do not run on any node"
+        assert troubles["nodes"].endswith("; the peer b at b:8443 is unreachable: refused")
+        assert judge(c) == ("blocked", "no majority of the nodes has the same jobs, so none leads")
+
+
+@pytest.mark.parametrize(
+    ("members", "cut"),
+    [("abc", "ac bc"), ("abcde", "ae be bc bd cd")],
+    ids=["a majority is out of reach", "the peers in reach follow a leader without a quorum of their own"],
+)
+@virtual
+async def test_a_node_that_is_cut_off_from_the_leader_does_not_say_that_nobody_leads(members, cut):
+    world = Gossip(every("job", "@yearly"))
+    world.members = members
+    async with world.running():
+        world.network.silent |= {link for x, y in cut.split() for link in ((x, y), (y, x))}
+        for name in members[:-1]:
+            await world.start(name)
+        world.jobs = [*world.jobs, every("extra", "@yearly")]
+        last = await world.start(members[-1])
+        await world.wait_until(-2)
+        assert world.up["a"].snapshot().cluster.is_leader
+        assert get_troubles(last)["leader"].endswith("cannot tell whether they run elsewhere")
+        assert judge(last) == ("blocked", "this node has no quorum, so it cannot tell who leads")
 
 
 @virtual

@@ -5,7 +5,16 @@ import math
 import anyio
 import pytest
 
-from cronstable.api import CancelRun, Drain, QuorumLoss, Report, RerunOccurrence, StartRun, template_variables
+from cronstable.api import (
+    CancelRun,
+    Drain,
+    QuorumLoss,
+    Report,
+    RerunOccurrence,
+    StartRun,
+    make_judge,
+    template_variables,
+)
 from cronstable_daemon.builtin.web.documents.health import count_nodes, list_problems, summarize_health
 from cronstable_daemon.builtin.web.documents.troubles import list_troubles
 from cronstable_daemon.cli.remote.status_summary import format_summary
@@ -133,6 +142,20 @@ async def test_a_dead_node_is_missing_and_a_replaced_one_is_not():
         ] * 2
 
 
+@virtual
+async def test_stopped_nodes_are_missing_once_no_other_node_can_lead():
+    async with Site(job("idle"), **CLUSTER).running() as site:
+        a, b, c = await site.start_all("abc")
+        await site.wait_until(20)
+        await c.do(Drain())
+        await a.stop()
+        await site.wait_until(40)
+        assert await describe_nodes(c) == "2 of 2 nodes up; c drained"
+        await b.stop()
+        await site.wait_until(60)
+        assert await describe_nodes(c) == "1 of 3 nodes up; a stopped; b stopped; c drained"
+
+
 @pytest.mark.parametrize("lived", [1, 8, 100])
 @virtual
 async def test_the_run_of_a_dead_follower_is_reported_within_a_minute(lived):
@@ -170,7 +193,9 @@ async def test_a_node_that_sees_no_leader_says_so_once(trouble):
         assert site.subjects == [
             "no node leads" if trouble == "drained" else "node a has lost contact with the cluster"
         ]
-        assert await site.judge("pay") == "blocked"
+        health = make_judge(a.snapshot()).judge(a.snapshot().jobs["pay"])
+        cause = "nobody leads" if trouble == "drained" else "this node has no contact with the cluster's store"
+        assert (health.name, health.note) == ("blocked", cause)
         problem = "no node leads" if trouble == "drained" else "no contact with the cluster's store (filesystem)"
         assert list_problems(a.snapshot()) == [problem]
 

@@ -36,7 +36,7 @@ async def test_a_node_that_never_comes_back_is_told_once_although_the_others_res
         assert await site.take(40) == [(LOW, lost)]
         assert f"2 of 3 nodes up: {', '.join(site.up)}; {lost} " in site.taken[0]["message"]
         nodes = count_nodes(site.up["b"].snapshot())["nodes"]
-        assert (nodes["up"], nodes["total"]) == (2, 3)
+        assert (nodes["up"], nodes["total"], nodes["stopped"]) == (2, 3, [lost])
         for name in [*site.up]:
             await site.restart(name)
         assert await site.take(630) == []

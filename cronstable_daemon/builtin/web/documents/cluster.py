@@ -53,6 +53,8 @@ def _describe_view(snapshot: HostSnapshot) -> ClusterJson:
         "is_leader": view.is_leader and view.distribution != SPREAD,
         "peers": [],
     }
+    if view.majority is not None:
+        document["majority"] = [*view.majority]
     if view.lease is not None:
         # A backend with a lease has no peers. "fleet" says whether GET /fleet lists the nodes instead.
         document["lease"] = _describe_lease(view.lease)

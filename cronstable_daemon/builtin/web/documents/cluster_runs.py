@@ -217,6 +217,12 @@ def _find_role(snapshot: HostSnapshot, member: Member) -> str | None:
         return "leader"
     if member.status != "up":
         return None
-    if not snapshot.election_configured or (view is not None and view.distribution == SPREAD):
+    if not snapshot.election_configured:
         return "member"
-    return "follower" if view is not None and view.quorate else None
+    if view is None:
+        return None
+    if view.distribution == SPREAD:
+        return "member"
+    if view.majority and member.name in view.majority:
+        return "leader" if member.name == view.majority[0] else "follower"
+    return "follower" if view.quorate else None

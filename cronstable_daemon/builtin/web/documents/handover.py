@@ -42,9 +42,14 @@ class _Occurrence(Struct, frozen=True, order=True):
 
 
 def describe_handover(snapshot: HostSnapshot) -> HandoverJson:
-    """Return the late starts and the skips among each job's active and latest runs, newest first."""
-    found = heapq.nlargest(MAX_OCCURRENCES + 1, _iter_occurrences(snapshot))
-    document: HandoverJson = {"occurrences": [_describe(each) for each in found[:MAX_OCCURRENCES]]}
+    """Return the late starts and the skips among each job's active and latest runs, newest first.
+
+    If they are too many, the missed ones stay. The late starts after an outage are newer, and would replace them.
+    """
+    occurrences = _iter_occurrences(snapshot)
+    found = heapq.nlargest(MAX_OCCURRENCES + 1, occurrences, key=lambda each: (is_missed(each.reason), each))
+    listed = sorted(found[:MAX_OCCURRENCES], reverse=True)
+    document: HandoverJson = {"occurrences": [_describe(each) for each in listed]}
     if len(found) > MAX_OCCURRENCES:
         document["truncated"] = True
     return document

@@ -150,9 +150,11 @@ def _list_cluster_and_store_problems(snapshot: HostSnapshot) -> list[str]:
 def count_nodes(snapshot: HostSnapshot) -> SummaryExtrasJson:
     """Return the field ``nodes`` of GET /summary, if this node hears of others.
 
-    A stopped node is missing only if ``notify.minNodes`` or the list of peers asks for it.
+    A stopped node is missing only if ``notify.minNodes`` or the list of peers asks for it, or if no other can lead.
     """
-    members = [each for each in list_members(snapshot) if each.status != "stopped"]
+    known = list_members(snapshot)
+    members = [each for each in known if each.status != "stopped"]
+    stopped = [each for each in known if each.status == "stopped"]
     is_alone = len(members) < 2 and not snapshot.cluster_configured
     if get_coverage(snapshot).source in ("local", "none") or is_alone:
         return {}
@@ -160,6 +162,8 @@ def count_nodes(snapshot: HostSnapshot) -> SummaryExtrasJson:
     view = snapshot.cluster
     if view is not None and view.lease is None:  # Only a backend without a lease has a list of peers.
         total = max(total, view.cluster_size)
+    if snapshot.election_configured and all(each.drained or each.never_leads for each in members):
+        total = max(total, len(known))
     up = [each for each in members if each.status == "up"]
     silent = [each for each in members if name_status(each) == "silent"]
     drained = [each.name for each in up if each.drained]
@@ -169,6 +173,9 @@ def count_nodes(snapshot: HostSnapshot) -> SummaryExtrasJson:
         "silent": [{"node": each.name, "since": format_time(each.last_contact)} for each in silent],
         "drained": drained,
     }
+    stopped.sort(key=lambda each: each.last_contact or 0, reverse=True)  # An earlier one has likely been replaced.
+    if missing := stopped[: total - len(members)]:
+        nodes["stopped"] = sorted(each.name for each in missing)
     if unknown := [each.name for each in members if name_status(each) == "unknown"]:
         nodes["unknown"] = unknown
     if never_leading := [each.name for each in up if each.never_leads]:

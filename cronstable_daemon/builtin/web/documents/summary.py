@@ -114,6 +114,8 @@ def _summarize_cluster(snapshot: HostSnapshot) -> ClusterSummaryJson:
         "is_leader": view.is_leader and not spread,
         "leader": None if spread else view.leader,
     }
+    if view.majority is not None:
+        summary["majority"] = [*view.majority]
     if not view.elect_leader:
         summary["elect_leader"] = False
     members = () if snapshot.cluster_runs is None else snapshot.cluster_runs.list_members()

@@ -10,6 +10,8 @@ def list_troubles(summary: SummaryJson) -> list[TroubleJson]:
     """Return the troubles, beginning with those of the whole cluster."""
     conditions = {row["reason"]: row["message"] for row in summary.get("conditions", ())}
     troubles = [*_judge_leader(summary, conditions), *_judge_nodes(summary, conditions)]
+    if troubles and troubles[-1]["reason"] == NODES and "peer-unreachable" in conditions:
+        troubles[-1]["message"] += f"; {conditions.pop('peer-unreachable')}"  # One lost node is one trouble.
     for reason, message in _join_store_errors(conditions).items():
         troubles.append({"reason": reason, "severity": _rate(reason, summary), "message": message})
     runs = summary.get("runs")
@@ -41,7 +43,8 @@ def _judge_leader(summary: SummaryJson, conditions: Mapping[str, str]) -> Iterat
     if not cluster or not cluster["enabled"] or cluster.get("elect_leader") is False or "stopping" in conditions:
         return
     if not cluster.get("quorate"):
-        yield _make_error(LEADER, _describe_outage(cluster, conditions))
+        severity = "warning" if cluster.get("majority") else "error"
+        yield {"reason": LEADER, "severity": severity, "message": _describe_outage(cluster, conditions)}
     elif cluster.get("distribution") != "spread" and not cluster.get("leader"):
         causes = _list_non_candidates(summary["nodes"]) if "nodes" in summary else []
         yield _make_error(LEADER, "; ".join(["nobody leads, so Leader jobs do not run", *causes]))
@@ -49,16 +52,29 @@ def _judge_leader(summary: SummaryJson, conditions: Mapping[str, str]) -> Iterat
 
 def _describe_outage(cluster: ClusterSummaryJson, conditions: Mapping[str, str]) -> str:
     cause = "no contact with the cluster's store" if "cluster-store" in conditions else "no quorum"
-    text = f"{cause}: Leader jobs do not run on this node"
+    text = f"{cause}: {_locate_leader_jobs(cluster)}"
     if cluster.get("has_prefer_leader_jobs"):
         text += "; PreferLeader jobs now run on each node that is cut off, so they can run on several nodes at once"
     return text
+
+
+def _locate_leader_jobs(cluster: ClusterSummaryJson) -> str:
+    """Say whether the jobs run elsewhere or nowhere, while this node has no quorum."""
+    majority = cluster.get("majority")
+    if majority is None:
+        return "Leader jobs do not run on this node, which cannot tell whether they run elsewhere"
+    if not majority:
+        return "nobody leads, so Leader jobs do not run on any node"
+    if cluster.get("distribution") == "spread":
+        return f"this node is in the minority, and the Leader jobs run on {', '.join(majority)}"
+    return f"this node is in the minority; {majority[0]} leads, and runs the Leader jobs that it has"
 
 
 def _list_non_candidates(nodes: NodeCountsJson) -> list[str]:
     causes = [f"{name} never leads" for name in nodes.get("never_leading", ())]
     causes += [f"{name} is drained" for name in nodes["drained"]]
     causes += [f"{row['node']} is silent" for row in nodes["silent"]]
+    causes += [f"{name} is stopped" for name in nodes.get("stopped", ())]
     return causes
 
 

@@ -294,6 +294,8 @@ class QueryEndpoints:
             answer["user"] = caller.user
         if caller.refusal is not None:
             answer["refusal"] = ErrorJson(error=caller.refusal.text, **caller.refusal.to_fields())
+            if not self._context.guard.has_tokens:
+                answer["noTokens"] = True
         return respond_json(answer)
 
     @get("/healthz", "Check that the daemon is alive", HealthJson, public=True)

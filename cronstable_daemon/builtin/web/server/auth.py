@@ -91,6 +91,11 @@ class AccessControl:
         for token in tokens:
             self.set_secret(token, token.secret)
 
+    @property
+    def has_tokens(self) -> bool:
+        """Whether a caller can sign in."""
+        return bool(self._tokens)
+
     def list_tokens(self) -> list[Token]:
         """Return the tokens with their present secrets."""
         return [token for _, token in self._tokens.values()]
@@ -177,7 +182,7 @@ def _check_origin(request: web.Request) -> Refusal | None:
 
 def _refuse_host(name: str) -> Refusal:
     text = (
-        f"this needs a token, because {name!r} is not known as a name of this node; "
+        f"the name {name!r} is not allowed for this node; "
         "use the node's address, or add the name to web.publicUrl or web.allowedOrigins"
     )
     return Refusal(text, Code.FOREIGN_HOST, {"host": name})

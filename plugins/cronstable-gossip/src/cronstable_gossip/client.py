@@ -5,6 +5,7 @@ closes an idle connection.
 """
 
 import asyncio
+import os
 import socket
 import ssl
 from collections.abc import Callable, Mapping, Sequence
@@ -95,13 +96,22 @@ def _translate(error: Exception) -> OSError:
     if isinstance(cause, ssl.SSLError):
         return Untrusted(str(cause))
     if isinstance(error, aiohttp.ClientConnectorError):
-        return type(error.os_error)(*error.os_error.args)
+        return type(error.os_error)(_explain_connect_error(error.os_error))
     if isinstance(error, aiohttp.ClientConnectionError):
         # asyncio sends no TLS alert when it rejects a client certificate.
         return ConnectionError("disconnected without an answer; perhaps it does not trust our certificate")
     if isinstance(error, aiohttp.ClientPayloadError):
         return ConnectionError("the answer is incomplete")
     return OSError("the answer is not valid HTTP, or its headers are too long")
+
+
+def _explain_connect_error(error: OSError) -> str:
+    """Return the system's words for the cause. The text of asyncio has only a number and the address."""
+    if isinstance(error, socket.gaierror):
+        return f"its name cannot be resolved: {error.strerror}"
+    if error.errno is None:
+        return str(error)  # The addresses of one name have failed in different ways.
+    return os.strerror(error.errno).lower()
 
 
 def _create_socket(address: aiohttp.AddrInfoType) -> socket.socket:

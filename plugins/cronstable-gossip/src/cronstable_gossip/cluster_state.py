@@ -145,6 +145,24 @@ def find_owners(view: ClusterState, me: LocalNode) -> frozenset[str]:
     return (view.eligible | view.unconfirmed | {me.name}) if view.quorate else frozenset()
 
 
+def find_majority(peers: tuple[Peer, ...], me: LocalNode, state: ClusterState) -> tuple[str, ...] | None:
+    """Return ``ClusterView.majority``. A conflict stops the jobs of a majority too, so none is named then."""
+    if state.quorate or state.conflict:
+        return None
+    reports = list(_list_reports(peers))
+    quorate: set[str] = set()
+    for report in reports:
+        if 1 + len(report.mutual_agreeing) >= state.quorum:
+            quorate |= {report.node_name, *report.quorate_vouched}
+    if quorate:
+        return tuple(sorted(quorate - {me.name}))  # A peer may not know yet that this node has lost its quorum.
+    # A node that does not answer here may have a quorum with its like, and with the peers that still agree with it.
+    answering = {me.name, *(report.node_name for report in reports)}
+    supporters = [report for report in reports if report.mutual_agreeing - answering]
+    unseen = [peer for peer in peers if not peer.fresh]
+    return None if len(unseen) + len(supporters) >= state.quorum else ()
+
+
 def has_converged(peers: Iterable[Peer], me: LocalNode, convergence_deadline: float) -> bool:
     """Return whether every peer has been polled and every agreeing peer knows this instance.
 

@@ -28,6 +28,7 @@ from cronstable_gossip.cluster_state import (
     ClusterState,
     count_members,
     derive,
+    find_majority,
     find_mutual_peers,
     find_owners,
     find_rivals,
@@ -498,6 +499,7 @@ class Node:
             owners_before=() if single else tuple(sorted(owners_before)),
             since_before=None if single else since_before,
             twins=found.twins,
+            majority=find_majority(self.peers, me, found),
         )
 
     def _find_leader(self, found: ClusterState, *, leads: bool) -> str | None:

@@ -17,6 +17,7 @@ from cronstable.api import (
     RuleScope,
     RunKey,
     RunRecord,
+    Trigger,
     WaitingAttempt,
 )
 from cronstable.model.decision import REASON_KINDS, ReasonKind
@@ -196,3 +197,14 @@ async def test_rows_are_marked_as_missed_by_the_table_of_reasons(host, serve, ma
     assert [row.get("missed") for row in job["history"]][-20:] == marks[-20:]
     assert job["last_run"]["missed"] is True
     assert [(row["reason"], row.get("missed")) for row in handover[:2]] == [("outside-window", True), ("fenced", None)]
+
+
+async def test_many_late_starts_do_not_push_a_miss_out_of_the_handover(host, serve, make_job):
+    skip = RunRecord(RunKey("", "job", 1), Outcome.SKIPPED, None, None, 1, None, skip_reason="outside-window")
+    late = RunRecord(RunKey("", "job", 2, trigger=Trigger.CATCHUP), Outcome.SUCCESS, 0, 2, 2, None)
+    rows = (skip, *(replace(late, key=replace(late.key, scheduled_at=at)) for at in range(2, 103)))
+    host.add(make_job("job", "* * * * *"))
+    host.set(history={"job": rows})
+    async with serve() as call:
+        answer = await get_valid(call, "/handover", "Handover")
+    assert [row["reason"] for row in answer["occurrences"]] == ["catch-up"] * 99 + ["outside-window"]
