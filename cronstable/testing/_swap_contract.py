@@ -16,7 +16,8 @@ from cronstable.plugin.errors import InvalidSettings, PluginError
 from cronstable.system.clock import SystemClock
 from cronstable.testing.history import record_event
 from cronstable.testing.kit import AsyncContractKit
-from cronstable.testing.races import Races, raise_alone, real_threads
+from cronstable.testing.races import NO_PROCESS_LOCK, Races, raise_alone, real_threads
+from cronstable.testing.rival import open_rival
 
 MAX_KEYS: Final = 50
 """The most keys that ``CasStore`` passes to ``get``, or in ``also``."""
@@ -28,6 +29,10 @@ CUT_TIMEOUT: Seconds = 5.0
 
 ONE_TRANSACTION: Final = "Write `key` and all of `also` in one transaction of the server."
 ONE_SNAPSHOT: Final = "Read all keys of a `get` in one statement or transaction."
+
+LOCK_TIMEOUT_REMEDY: Final = (
+    "Send the swap as one statement, or let the server end an idle transaction or lock within a third of the ttl."
+)
 
 
 class Harness(Protocol):
@@ -68,6 +73,24 @@ class KeyGroup:
         generation = int(found.get(self.key, b"0"))
         assert found == drop_deleted(self._list_values(generation)), f"{problem}\nget returned {found!r:.300}"
         return generation
+
+    async def take_over(self, store: CasStore, since: float, event: str) -> int:
+        """Swap the keys within a ttl ``since`` the loop time of an ``event``. Return the generation that it left."""
+        left = None
+        # The last try may start just before the ttl ends.
+        with real_threads(), anyio.move_on_at(since + store.timing.ttl + store.timing.op_timeout):
+            while True:
+                with anyio.move_on_after(store.timing.op_timeout), suppress(StoreUnavailable):
+                    generation = await self.read(store, f"{event} left half a swap. {ONE_TRANSACTION}")
+                    if left is None:
+                        left = generation
+                    if await self.write(store, generation + 1):
+                        return left
+                await anyio.sleep(store.timing.poll)
+        raise AssertionError(
+            f"{event} left the key locked for over {store.timing.ttl:g} s, the ttl. "
+            f"If a leader dies in a swap, no node can lead for that long. {LOCK_TIMEOUT_REMEDY}"
+        )
 
 
 class CancellableThreads:
@@ -192,17 +215,18 @@ class SwapContract(AsyncContractKit, suite=True):
         """``swap`` compares and writes in one atomic step."""
         if not isinstance(one := harness.store(), CasStore):
             return
-        two = harness.store()
         problem = (
-            "Two swaps from the same `old` both returned True. Let the server compare in the write, or lock first."
+            "Two swaps from the same `old` both returned True. Let the server compare in the write, or lock first. "
+            f"{NO_PROCESS_LOCK}"
         )
-        for generation in (0, 1):  # Creating a key and replacing it are often different statements.
-            for turn in (races := Races(one, visits=2)):
-                group = KeyGroup(f"race{generation}-{turn}")
-                if generation:
-                    await group.create(one)
-                wins = await races.run(group.write(one, generation), group.write(two, generation))
-                assert not all(wins), problem
+        async with open_rival(harness.store) as two:
+            for generation in (0, 1):  # Creating a key and replacing it are often different statements.
+                for turn in (races := Races(one, visits=2)):
+                    group = KeyGroup(f"race{generation}-{turn}")
+                    if generation:
+                        await group.create(one)
+                    wins = await races.run(group.write(one, generation), group.write(two, generation))
+                    assert not all(wins), problem
 
     async def test_no_reader_sees_half_a_swap(self, harness: Harness) -> None:
         """A ``get`` in the middle of a ``swap`` returns all of its changes, or none."""
@@ -219,16 +243,16 @@ class SwapContract(AsyncContractKit, suite=True):
         """A ``swap`` in the middle of a ``get`` changes all of its result, or nothing."""
         if not isinstance(reader := harness.store(), CasStore):
             return
-        writer = harness.store()
-        for turn in (races := Races(reader, visits=2)):
-            group = KeyGroup(f"snapshot{turn}")
-            await group.create(writer)
-            problem = f"get mixed values from before and after a swap. {ONE_SNAPSHOT} {ONE_TRANSACTION}"
-            await races.run(group.read(reader, problem), group.write(writer, 1))
+        problem = f"get mixed values from before and after a swap. {ONE_SNAPSHOT} {ONE_TRANSACTION} {NO_PROCESS_LOCK}"
+        async with open_rival(harness.store) as writer:
+            for turn in (races := Races(reader, visits=2)):
+                group = KeyGroup(f"snapshot{turn}")
+                await group.create(writer)
+                await races.run(group.read(reader, problem), group.write(writer, 1))
 
     async def test_a_reader_beside_a_busy_writer_sees_only_whole_swaps(self, harness: Harness) -> None:
         """Each ``get`` returns the state between two swaps."""
-        # The two tests above cannot pause an async driver. Many keys and many swaps give it the time to go wrong.
+        # The two tests above cannot pause the server. Many keys and many swaps give it the time to go wrong.
         if not isinstance(writer := harness.store(), CasStore):
             return
         reader = harness.store()
@@ -254,20 +278,21 @@ class SwapContract(AsyncContractKit, suite=True):
                     await SystemClock().sleep(0.0003)
 
     async def test_a_cancelled_swap_is_whole_or_absent(self, harness: Harness) -> None:
-        """The host cancels a ``swap`` at its deadline, and a node can crash at any time."""
-        if not isinstance(reader := harness.store(), CasStore):
+        """The host cancels a ``swap`` at its deadline, and a node can crash at any time. Neither blocks a rival."""
+        if not isinstance(rival := harness.store(), CasStore):
             return
         for step in range(1, MAX_STEPS):
             group = KeyGroup(f"cancel{step}")
             async with aclosing(harness.store()) as writer:
                 await group.create(writer)
                 was_cancelled = await cancel_at(step, group.write(writer, 1))
-            await group.read(reader, f"A cancellation left half a swap, and so would a crash. {ONE_TRANSACTION}")
+                # The host keeps its handle open, so closing it must not be what frees a lock.
+                await group.take_over(rival, anyio.current_time(), "A cancellation")
             if not was_cancelled:
                 return
 
     async def test_a_swap_on_a_cut_connection_is_whole_or_absent(self, harness: Harness) -> None:
-        """A ``swap`` whose connection is cut writes all or nothing, and raises if it does not know which."""
+        """A ``swap`` whose connection is cut writes all or nothing, raises if it is unsure, and blocks no rival."""
         if not isinstance(harness, CutHarness) or not isinstance(harness.store(), CasStore):
             return
         for step in range(MAX_STEPS):
@@ -279,8 +304,10 @@ class SwapContract(AsyncContractKit, suite=True):
                 async with harness.cut_connection(step) as was_cut:
                     with real_threads(), anyio.move_on_after(CUT_TIMEOUT), suppress(StoreUnavailable):
                         answer = await group.write(writer, 1)
-            async with aclosing(harness.store()) as reader:
-                generation = await group.read(reader, f"A cut connection left half a swap. {ONE_TRANSACTION}")
+                    cut_at = anyio.current_time()
+                # A dead client would not close its handle.
+                async with aclosing(harness.store()) as rival:
+                    generation = await group.take_over(rival, cut_at, "A cut connection")
             if answer is not None:
                 assert bool(answer) == (generation == 1), (
                     f"swap returned {answer} on a cut connection, but the server has done the opposite. "

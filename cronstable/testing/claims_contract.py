@@ -1,6 +1,6 @@
 """The contract of a claim log, for lease stores with the capability OCCURRENCE_CLAIMS."""
 
-from typing import Protocol, runtime_checkable
+from contextlib import suppress
 
 import anyio
 import pytest
@@ -9,22 +9,16 @@ from cronstable.leadership import CasStore
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Grant, Held, Seen, StoreUnavailable, Taken, Won
 from cronstable.plugin.contract.lease_store import ClaimLog, LeaseStore
+from cronstable.testing._clock_checks import AgingHarness, expect_unix_time, much_later, outside_utc
 from cronstable.testing.kit import AsyncContractKit
 from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held, observe_held, take_lease
-from cronstable.testing.races import Races
+from cronstable.testing.races import NO_PROCESS_LOCK, Races
+from cronstable.testing.rival import open_rival
 
 RECORD = b'{"n":"nonce of a record"}'
 OTHER = b'{"n":"another nonce"}'
 _LARGEST_VALUE = 256 * 1024
 _LARGEST_RECORD = 96 * 1024
-
-
-@runtime_checkable
-class AgingHarness(Protocol):
-    """A harness that can make stored data older."""
-
-    async def pass_time(self, seconds: Seconds) -> None:
-        """Make the store and all handles behave as if ``seconds`` had passed."""
 
 
 def log_of(store: LeaseStore) -> ClaimLog:
@@ -137,12 +131,14 @@ class ClaimLogContract(AsyncContractKit, suite=True):
 
     async def test_appends_in_two_threads_never_both_win(self, harness: LeaseHarness) -> None:
         """An append checks its number and writes the record in one atomic step."""
-        _, log, grant = await self.leading(harness)
-        clone = log_of(harness.store())
-        for _ in (races := Races(log)):
-            number = (await log.span()).last + 1
-            answers = await races.run(log.append(grant, number, RECORD), clone.append(grant, number, OTHER))
-            assert not all(isinstance(answer, Won) for answer in answers), "two records won the same number"
+        problem = f"Two records won the same number. {NO_PROCESS_LOCK}"
+        async with open_rival(harness.store) as rival:
+            _, log, grant = await self.leading(harness)
+            clone = log_of(rival)
+            for _ in (races := Races(log)):
+                number = (await log.span()).last + 1
+                answers = await races.run(log.append(grant, number, RECORD), clone.append(grant, number, OTHER))
+                assert not all(isinstance(answer, Won) for answer in answers), problem
 
     async def test_an_append_in_another_thread_never_lands_after_a_takeover(self, harness: LeaseHarness) -> None:
         """An append checks the term and writes the record in one atomic step."""
@@ -243,14 +239,25 @@ class ClaimLogContract(AsyncContractKit, suite=True):
         assert [await successor.read(number) for number in (1, 2, 3)] == [RECORD] * 3
 
     async def test_the_store_tells_its_own_clock(self, harness: LeaseHarness) -> None:
-        """``span`` and ``append`` report the store's time."""
-        _, log, grant = await self.leading(harness)
-        first = (await log.span()).at
-        won = await log.append(grant, 1, RECORD)
+        """``span`` and ``append`` report the store's Unix time in seconds."""
+        store, log, grant = await self.leading(harness)
+        with outside_utc():
+            first = (await log.span()).at
+            won = await log.append(grant, 1, RECORD)
         assert isinstance(won, Won)
         assert first is not None, "span() must report the store's time, or the log is never trimmed"
         assert won.at is not None
         assert abs(won.at - first) < 600
+        expect_unix_time(first, store)
+
+    async def test_a_record_outlives_many_ttls(self, harness: LeaseHarness) -> None:
+        """Only ``trim`` removes a record."""
+        _, log, grant = await self.leading(harness)
+        await log.append(grant, 1, RECORD)
+        other = log_of(harness.store())
+        async with much_later(harness):
+            with suppress(StoreUnavailable):  # Credentials may have expired.
+                assert await other.read(1) == RECORD, "A record has expired, so its job can run again."
 
     async def test_each_process_has_one_entry(self, harness: LeaseHarness) -> None:
         one, two = log_of(harness.store()), log_of(harness.store())

@@ -25,12 +25,14 @@ from cronstable.plugin.contract.election import Election, Observable
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import Capability
+from cronstable.testing._clock_checks import stepped_clocks
+from cronstable.testing._entry_point import ELECTION, Subject, check_entry_point
 from cronstable.testing.clock import VirtualClock, always, real_time, run_virtual, until
 from cronstable.testing.faults import Fault, FaultyStore, Hang
 from cronstable.testing.history import record_event
 from cronstable.testing.host import FakeHost, RealHttp
 from cronstable.testing.kit import ContractKit
-from cronstable.testing.lease_contract import expect_no_expiry, stepped_clocks
+from cronstable.testing.lease_contract import expect_no_expiry
 
 _SERVER_SLOWDOWN = 20.0
 """Real seconds per virtual second during a call to a real server, so that a busy machine misses no election bound."""
@@ -207,6 +209,20 @@ def in_virtual_time(make_world: MakeWorld, *names: str, story: Callable[[Fleet],
 
 class ElectionContract(ContractKit, suite=True):
     """The tests that every single-leader election must pass. They need the fixture ``make_world``."""
+
+    backend_name: str | None = None
+    """As in ``LeaseStoreContract``. Only an election without a lease needs it here."""
+
+    def test_the_daemon_can_load_an_election_without_a_lease(self, make_world: MakeWorld) -> None:
+        """The plugin loads, its schema accepts its examples and no wrong key, and its factory builds from them."""
+
+        async def find_class() -> type:
+            world = make_world()
+            return LeaseBackend if isinstance(world, LeaseWorld) else type(Member(world, "a").election)
+
+        cls = run_virtual(find_class)
+        if not issubclass(cls, LeaseBackend):  # `LeaseStoreContract` checks the others.
+            anyio.run(check_entry_point, Subject(ELECTION, cls, type(self).__module__), self.backend_name)
 
     def test_one_node_leads_within_the_bound_and_stays(self, make_world: MakeWorld) -> None:
         """One leader is elected in time and keeps leading, and all nodes name it."""

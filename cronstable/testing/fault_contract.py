@@ -11,12 +11,14 @@ Set ``keeps_nonce = True`` if the backend has the capability KEEPS_NONCE.
 
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from typing import ClassVar, Protocol, runtime_checkable
+from typing import ClassVar, Protocol, cast, runtime_checkable
 
 import pytest
 
+from cronstable.leadership import CasStore
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Fenced, Grant, Held, LeaseRecord, Seen, StoreUnavailable, Taken, Vacant, Won
+from cronstable.testing._key_contract import SHORT_TTLS, expect_kept, write_with_ttls
 from cronstable.testing.claims_contract import OTHER, RECORD, log_of
 from cronstable.testing.kit import AsyncContractKit
 from cronstable.testing.lease_contract import (
@@ -209,9 +211,16 @@ class LeaseFaultContract(_FaultContract, suite=True):
             assert not isinstance(await harness.store().acquire(B, self.ttl, nonce=f"b{number}"), Held)
 
     async def test_a_lease_outlasts_its_ttl_in_real_time(self, harness: LeaseHarness) -> None:
-        """Without EXPIRES_ITSELF, only the host decides that a holder is dead."""
-        if not self.expires_itself:
-            await expect_no_expiry(harness.store(), harness.store())
+        """Without EXPIRES_ITSELF, only the host decides that a holder is dead. No key of a ``CasStore`` expires."""
+        if self.expires_itself:
+            return
+        holder, rival = harness.store(), harness.store()
+        if not isinstance(rival, CasStore):
+            await expect_no_expiry(holder, rival)
+            return
+        written = await write_with_ttls(cast(CasStore, harness.store()), SHORT_TTLS)
+        await expect_no_expiry(holder, rival)
+        await expect_kept(rival, written)
 
     async def test_a_store_that_was_rolled_back_gives_the_term_of_then_to_nobody_else(
         self, harness: LeaseHarness

@@ -24,7 +24,10 @@ class ContractKit:
             own = {name: explain_failures(test) for name, test in vars(cls).items() if name.startswith("test_")}
             for name, test in own.items():
                 setattr(cls, name, test)
-            cls._kit_tests = {**cls._kit_tests, **own}
+            inherited: dict[str, object] = {}
+            for base in reversed(cls.__bases__):
+                inherited |= getattr(base, "_kit_tests", {})
+            cls._kit_tests = inherited | own
             return
         overridden = find_overridden(cls)
         if overridden:

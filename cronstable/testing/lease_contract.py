@@ -8,11 +8,8 @@
 Each test runs on a new, empty lease and on the real event loop.
 """
 
-import inspect
 import itertools
-import threading
-from collections.abc import AsyncIterator, Awaitable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import replace
 from typing import Protocol, runtime_checkable
 
@@ -23,14 +20,20 @@ from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.plugin.contract.lease_store import LeaseStore, SupportsClose
 from cronstable.system.clock import SystemClock
+from cronstable.testing._clock_checks import stepped_clocks, wait_in_real_time
+from cronstable.testing._entry_point import EntryPointContract
+from cronstable.testing._key_contract import KeyContract
+from cronstable.testing._loop_contract import EventLoopContract
 from cronstable.testing._swap_contract import SwapContract
-from cronstable.testing.clock import step_all_clocks, until
+from cronstable.testing.clock import until
 from cronstable.testing.history import record_event
-from cronstable.testing.races import Races, real_threads
+from cronstable.testing.races import NO_PROCESS_LOCK, Races, real_threads
+from cronstable.testing.rival import open_rival
 
 TTL: Seconds = 15.0
 A = Holder("node-a", "aaaaaaaaaaaa")
 B = Holder("node-b", "bbbbbbbbbbbb")
+_TWO_HOLDERS = f"Two nodes hold the lease. {NO_PROCESS_LOCK}"
 
 
 class LeaseHarness(Protocol):
@@ -53,14 +56,6 @@ class LeaseHarness(Protocol):
 
 
 @runtime_checkable
-class ClockHarness(Protocol):
-    """A harness or ``ElectionWorld`` that can step the clock of its server."""
-
-    def step_clock(self, seconds: Seconds) -> Awaitable[None] | None:
-        """Step the store's wall clock forward or back. No time passes. This may be a coroutine."""
-
-
-@runtime_checkable
 class SilenceHarness(Protocol):
     """A harness whose server can go silent. ``TcpProxy`` does this for any server."""
 
@@ -76,23 +71,6 @@ class ConnectionHarness(Protocol):
         """Return the number of connections that the handles hold open."""
 
 
-@asynccontextmanager
-async def stepped_clocks(harness: object, seconds: Seconds) -> AsyncIterator[None]:
-    """Step all virtual wall clocks, and the server's clock if ``harness`` can, until the block ends."""
-
-    async def step_server(by: Seconds) -> None:
-        if isinstance(harness, ClockHarness) and inspect.isawaitable(stepping := harness.step_clock(by)):
-            await stepping
-
-    record_event(f"the wall clocks step by {seconds:+g} s")
-    await step_server(seconds)
-    try:
-        with step_all_clocks(seconds):
-            yield
-    finally:
-        await step_server(-seconds)
-
-
 async def expect_no_expiry(holder: LeaseStore, rival: LeaseStore) -> None:
     """Assert that a lease outlasts its ttl in real time. This exposes a server clock that no test can step."""
     try:
@@ -101,9 +79,8 @@ async def expect_no_expiry(holder: LeaseStore, rival: LeaseStore) -> None:
         # The host never asks for so short a lease, so a store may refuse it.
         return
     if isinstance(answer, Held):
-        # Blocking works on a virtual loop too. Some clocks count whole seconds.
-        threading.Event().wait(1.1)
-        record_event("1.1 s pass after node-a acquired a lease of 0.05 s")
+        record_event("node-a has acquired a lease of 0.05 s")
+        wait_in_real_time(1.1)  # Some clocks count whole seconds.
         problem = "the store ended a lease by its own clock, so a step of that clock elects a second leader"
         assert not isinstance(await rival.observe(), Vacant), problem
         assert not isinstance(await rival.acquire(B, TTL, nonce="n2"), Held), problem
@@ -141,7 +118,7 @@ async def read_record(harness: LeaseHarness) -> LeaseRecord:
     return record
 
 
-class LeaseStoreContract(SwapContract, suite=True):
+class LeaseStoreContract(KeyContract, SwapContract, EventLoopContract, EntryPointContract, suite=True):
     """The tests that every lease store must pass. They request leases of ``ttl`` seconds and end well within that.
 
     For a ``CasStore``, they also test ``get`` and ``swap`` themselves.
@@ -384,25 +361,27 @@ class LeaseStoreContract(SwapContract, suite=True):
 
     async def test_acquisitions_in_two_threads_never_both_win(self, harness: LeaseHarness) -> None:
         """An acquisition checks and writes the lease in one atomic step."""
-        one, two = harness.store(), harness.store()
-        for turn in (races := Races(one)):
-            answers = await races.run(
-                one.acquire(A, self.ttl, nonce=f"a{turn}"), two.acquire(B, self.ttl, nonce=f"b{turn}")
-            )
-            assert not all(isinstance(answer, Held) for answer in answers), "two nodes hold the lease"
-            await one.release(await take_lease(one, self.ttl, f"n{turn}"), ())
+        one = harness.store()
+        async with open_rival(harness.store) as two:
+            for turn in (races := Races(one)):
+                answers = await races.run(
+                    one.acquire(A, self.ttl, nonce=f"a{turn}"), two.acquire(B, self.ttl, nonce=f"b{turn}")
+                )
+                assert not all(isinstance(answer, Held) for answer in answers), _TWO_HOLDERS
+                await one.release(await take_lease(one, self.ttl, f"n{turn}"), ())
 
     async def test_a_renewal_and_a_takeover_in_two_threads_never_both_win(self, harness: LeaseHarness) -> None:
         """A renewal and a takeover each check and write the lease in one atomic step."""
-        one, two = harness.store(), harness.store()
-        for order in (1, -1):
-            for turn in (races := Races(one)):
-                grant = await take_lease(one, self.ttl, f"n{order * turn}")
-                seen = await observe_held(two)
-                renewal = one.renew(grant, nonce=f"a{order * turn}")
-                takeover = two.acquire(B, self.ttl, nonce=f"b{order * turn}", over=seen)
-                answers = await races.run(*[renewal, takeover][::order])
-                assert not all(isinstance(answer, Held) for answer in answers), "two nodes hold the lease"
+        one = harness.store()
+        async with open_rival(harness.store) as two:
+            for order in (1, -1):
+                for turn in (races := Races(one)):
+                    grant = await take_lease(one, self.ttl, f"n{order * turn}")
+                    seen = await observe_held(two)
+                    renewal = one.renew(grant, nonce=f"a{order * turn}")
+                    takeover = two.acquire(B, self.ttl, nonce=f"b{order * turn}", over=seen)
+                    answers = await races.run(*[renewal, takeover][::order])
+                    assert not all(isinstance(answer, Held) for answer in answers), _TWO_HOLDERS
 
     async def test_a_release_in_another_thread_never_undoes_a_takeover(self, harness: LeaseHarness) -> None:
         """A release checks and writes the lease in one atomic step."""

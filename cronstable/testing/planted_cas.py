@@ -161,5 +161,36 @@ class SendsAgain(TransactionStore):
             return await super().swap(key, old, new, also)
 
 
+class LocksWithAKey(TransactionStore):
+    """Deliberate bug: a swap holds a key as its lock, and only the same client ever deletes that key."""
+
+    async def swap(self, key: str, old: bytes | None, new: bytes, also: _Values) -> bool:
+        lock = f"{key}.lock"
+        if not await self._write({lock: None}, {lock: b"held"}):
+            return False
+        try:
+            return await super().swap(key, old, new, also)
+        finally:
+            await self._write({}, {lock: None})
+
+
+class UnlocksOnlyInClose(TransactionStore):
+    """Deliberate bug: a swap that is interrupted keeps its lock until the handle is closed."""
+
+    _lock: str | None = None
+
+    async def swap(self, key: str, old: bytes | None, new: bytes, also: _Values) -> bool:
+        self._lock = lock = f"{key}.lock"
+        is_swapped = await self._write({lock: None, key: old}, {lock: b"held"})
+        if is_swapped:
+            await self._write({}, {key: new, **also, lock: None})
+        self._lock = None
+        return is_swapped
+
+    async def aclose(self) -> None:
+        if self._lock is not None:
+            await self._write({}, {self._lock: None})
+
+
 PLANTED_CAS_BUGS: Final = MappingProxyType({cls.__name__: cls for cls in TransactionStore.__subclasses__()})
 """The faulty stores that ``LeaseStoreContract`` must catch in its tests of ``get`` and ``swap``, by name."""

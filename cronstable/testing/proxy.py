@@ -2,12 +2,16 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
-from typing import Literal, Self
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, closing, suppress
+from typing import Final, Literal, Self
 
 from anyio.from_thread import start_blocking_portal
 
+from cronstable.testing.clock import real_time
+
 Mode = Literal["up", "down", "silent"]
+DRAIN_TIMEOUT: Final = 3.0
+"""The seconds that a server gets to finish the requests of a cut connection, and to hang up."""
 
 
 class TcpProxy:
@@ -23,6 +27,8 @@ class TcpProxy:
         self._silenced: set[asyncio.StreamWriter] = set()
         self._packets_until_cut: int | None = None
         self._has_cut = False
+        self._servers: dict[asyncio.StreamWriter, asyncio.StreamWriter] = {}  # by client
+        self._draining: set[asyncio.StreamWriter] = set()  # the clients of the last cut
         self._stack = ExitStack()
 
     def __enter__(self) -> Self:
@@ -51,11 +57,15 @@ class TcpProxy:
 
         If that packet is a request, its first half arrives, and the server is down until the block ends, as if the
         client had crashed. If it is an answer, it is lost, and new connections work.
-        The block gets a function that says whether the cut has happened.
+        The block gets a function that says whether the cut has happened. The block ends only after the server has hung
+        up too, so the server has then applied all that has arrived.
         """
         self._portal.call(self._plan_cut, after)
         try:
             yield lambda: self._has_cut
+            # The server may run on the caller's event loop, so do not block that.
+            with real_time():
+                await asyncio.wrap_future(self._portal.start_task_soon(self._drain))
         finally:
             self._portal.call(self._end_cut)
 
@@ -63,14 +73,24 @@ class TcpProxy:
         self._packets_until_cut = after
         self._has_cut = False
 
+    async def _drain(self) -> None:
+        self._packets_until_cut = None
+        tasks = [task for client, task in self._clients.items() if task and client in self._draining]
+        if tasks:
+            await asyncio.wait(tasks, timeout=DRAIN_TIMEOUT)
+
     def _end_cut(self) -> None:
         self._packets_until_cut = None
+        for client in self._draining & self._servers.keys():
+            self._servers[client].close()
+        self._draining.clear()
         self._set_mode("up")
 
     def _pass_on(self, packet: bytes, target: asyncio.StreamWriter, *, is_request: bool) -> None:
         if self._packets_until_cut == 0:
             self._packets_until_cut = None
             self._has_cut = True
+            self._draining = set(self._clients)
             self._set_mode("down")
             if is_request:
                 # A pipeline of several commands loses its later ones.
@@ -116,8 +136,14 @@ class TcpProxy:
                     if client not in self._silenced:
                         self._pass_on(data, target, is_request=target is not client)
                         await target.drain()
-            # A silenced client must not learn that the server has hung up.
-            if target is not client or client not in self._silenced:
+            if target is client:
+                # A silenced client must not learn that the server has hung up.
+                if client not in self._silenced:
+                    client.close()
+            elif client in self._draining:
+                with suppress(OSError):
+                    target.write_eof()
+            else:
                 target.close()
 
         self._clients[client] = asyncio.current_task()
@@ -125,8 +151,11 @@ class TcpProxy:
         try:
             with suppress(OSError):
                 answers, server = await asyncio.open_connection(*self._server)
-                await asyncio.gather(forward(requests, server), forward(answers, client))
+                self._servers[client] = server
+                with closing(server):
+                    await asyncio.gather(forward(requests, server), forward(answers, client))
         finally:
             client.close()
             del self._clients[client]
+            self._servers.pop(client, None)
             self._silenced.discard(client)

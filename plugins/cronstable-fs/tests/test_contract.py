@@ -92,6 +92,8 @@ class Harness:
 
 
 class TestFilesystemLease(LeaseStoreContract):
+    backend_name = "filesystem"
+
     @pytest.fixture
     def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path)

@@ -129,6 +129,8 @@ class LeaseHarness:
 
 
 class TestFilesystemState(StateStoreContract):
+    backend_name = "filesystem"
+
     @pytest.fixture
     def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path)

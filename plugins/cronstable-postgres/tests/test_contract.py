@@ -80,7 +80,8 @@ def make_world(server, namespace):
     return lambda: World(lambda host: make_store(host, server.port, namespace), capabilities=CAPABILITIES, real_io=True)
 
 
-class TestLease(LeaseStoreContract): ...
+class TestLease(LeaseStoreContract):
+    backend_name = "postgres"
 
 
 class TestElection(ElectionContract): ...
@@ -125,6 +126,8 @@ class StateHarness:
 
 
 class TestState(StateStoreContract, BatchContract, BulkContract):
+    backend_name = "postgres"
+
     @pytest.fixture(params=["direct", "pgbouncer"])
     def port(self, request, server):
         return server.port if request.param == "direct" else request.getfixturevalue("pgbouncer")

@@ -35,7 +35,8 @@ def make_world(server, make_store):
     return make
 
 
-class TestLease(LeaseStoreContract): ...
+class TestLease(LeaseStoreContract):
+    backend_name = "redis"
 
 
 class TestElection(ElectionContract): ...

@@ -49,6 +49,8 @@ async def make_state(namespace):
 
 
 class TestState(StateStoreContract, BatchContract):
+    backend_name = "redis"
+
     @pytest.fixture
     async def harness(self, server, make_state, namespace):
         """Run as a user with only the documented rights, which exclude KEYS, SCAN and EXPIRE."""

@@ -5,6 +5,7 @@ import socket
 import socketserver
 import threading
 from contextlib import suppress
+from itertools import takewhile
 
 import anyio
 import pytest
@@ -27,6 +28,8 @@ CAUGHT_WITHOUT_A_SERVER = [
     ("RepeatsVersions", "other_handles", "a version that never repeats"),
     ("ReadsKeyByKey", "busy_writer", "Read all keys of a `get` in one"),
     ("ReadsFromACache", "other_handles", "not from a cache"),
+    ("LocksWithAKey", "cancelled", "A cancellation left the key locked for over 15 s"),
+    ("UnlocksOnlyInClose", "cancelled", "A cancellation left the key locked"),
 ]
 CAUGHT_IN_THREADS = [
     ("WritesAlsoAfterwards", "cancelled", "A cancellation left half a swap"),
@@ -86,16 +89,25 @@ def run_with_a_blocking_driver(kind, name):
 
 
 @pytest.fixture
-def proxy():
-    """A proxy to a server that takes one transaction from each line."""
+def lag():
+    """The seconds for which the server puts off a request that has lost its end."""
+    return 0
+
+
+@pytest.fixture
+def proxy(lag):
+    """A proxy to a server that takes one transaction from each line. An empty line ends a request."""
     database = Database()
 
     class Handler(socketserver.StreamRequestHandler):
         def handle(self):
             with suppress(OSError):
-                for line in self.rfile:
-                    if line.endswith(b"\n"):
-                        self.wfile.write(b"%r\n" % (database.transact(*ast.literal_eval(line.decode())),))
+                lines = list(takewhile(lambda line: line != b"\n", self.rfile))
+                if lines and not lines[-1].endswith(b"\n"):
+                    lines.pop()
+                    threading.Event().wait(lag)
+                for line in lines:
+                    self.wfile.write(b"%r\n" % (database.transact(*ast.literal_eval(line.decode())),))
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
@@ -104,20 +116,20 @@ def proxy():
         server.shutdown()
 
 
-def run_on_a_socket(kind, name, proxy, *, pipelines=False):
+def run_on_a_socket(kind, name, proxy, *, pipelines=False, run=anyio.run):
     def transact(expected, changes, keys):
         requests = [(expected, changes, keys)]
         if pipelines and changes:
             requests = [({}, {key: value}, ()) for key, value in changes.items()]
         with socket.create_connection(("127.0.0.1", proxy.port), timeout=30) as client, client.makefile() as lines:
-            client.sendall(b"".join(b"%r\n" % (request,) for request in requests))
+            client.sendall(b"".join(b"%r\n" % (request,) for request in requests) + b"\n")
             answers = [lines.readline() for _ in requests]
         if not answers[-1]:
             raise ConnectionResetError
         return ast.literal_eval(answers[-1])
 
     harness = CasServerHarness(lambda host: make_blocking(kind, host, transact), proxy)
-    anyio.run(getattr(LeaseStoreContract(), name), harness)
+    run(lambda: getattr(LeaseStoreContract(), name)(harness))
 
 
 @pytest.mark.parametrize("name", SwapContract.kit_tests())
@@ -144,9 +156,29 @@ def test_a_bug_is_caught_on_a_socket(bug, check, why, proxy):
         run_on_a_socket(PLANTED_CAS_BUGS[bug], find_check(SwapContract, check), proxy)
 
 
+@pytest.mark.parametrize("lag", [0, 0.2])
 def test_a_pipeline_without_a_transaction_is_caught(proxy):
     with pytest.raises(AssertionError, match="A cut connection left half a swap"):
         run_on_a_socket(TransactionStore, find_check(SwapContract, "cut_connection"), proxy, pipelines=True)
+
+
+def test_a_lock_that_outlives_a_cut_connection_is_caught(proxy):
+    kind = PLANTED_CAS_BUGS["UnlocksOnlyInClose"]
+    with pytest.raises(AssertionError, match=r"A cut connection left the key locked.*end an idle transaction"):
+        run_on_a_socket(kind, find_check(SwapContract, "cut_connection"), proxy, run=run_virtual)
+
+
+def test_a_lock_that_the_server_ends_within_the_ttl_passes():
+    class ServerEndsLocks(PLANTED_CAS_BUGS["LocksWithAKey"]):
+        async def swap(self, key, *arguments):
+            if await super().swap(key, *arguments):
+                return True
+            vars(self).setdefault(key, anyio.current_time())
+            if anyio.current_time() - vars(self)[key] > 14:
+                await self._write({}, {f"{key}.lock": None})
+            return False
+
+    run_with_an_async_driver(ServerEndsLocks, find_check(SwapContract, "cancelled"))
 
 
 def test_an_error_that_the_store_does_not_list_is_named(proxy):

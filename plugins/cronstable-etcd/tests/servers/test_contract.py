@@ -176,6 +176,8 @@ async def harness(request, model, node, make_proxy, real, read_back) -> LeaseHar
 class TestEtcdLease(LeaseStoreContract):
     """The lease contract."""
 
+    backend_name = "etcd"
+
 
 class TestEtcdMarks(RebootMarksContract):
     """The reboot marks contract."""

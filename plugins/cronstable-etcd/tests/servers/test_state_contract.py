@@ -116,3 +116,5 @@ async def harness(request: pytest.FixtureRequest, model: Any, node: Any, real: A
 
 class TestEtcdState(StateStoreContract, BatchContract):
     """The state store contract."""
+
+    backend_name = "etcd"

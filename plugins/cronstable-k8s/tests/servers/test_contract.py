@@ -172,6 +172,8 @@ async def harness(request, server, node, real, foreign, monkeypatch) -> AsyncIte
 class TestKubernetesLease(LeaseStoreContract):
     """The lease contract."""
 
+    backend_name = "kubernetes"
+
 
 class TestKubernetesMarks(RebootMarksContract):
     """The reboot marks contract."""
