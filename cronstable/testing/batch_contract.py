@@ -7,8 +7,11 @@ import pytest
 
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS, HasBatches, StateStore, StoredRecord
+from cronstable.testing._state_races import race_appends
+from cronstable.testing.blocking import forbid_blocking
 from cronstable.testing.kit import AsyncContractKit
-from cronstable.testing.state_contract import ODD_DATA, ODD_NAMES, StateHarness, data_of, open_store
+from cronstable.testing.rival import open_rival
+from cronstable.testing.state_contract import ODD_DATA, ODD_NAMES, StateHarness, clock_set_back, data_of, open_store
 
 
 def expect_batches(store: StateStore) -> HasBatches:
@@ -41,23 +44,34 @@ class BatchContract(AsyncContractKit, suite=True):
     async def test_a_healthy_store_leaves_out_no_stream_of_a_small_batch(self, harness: StateHarness) -> None:
         store = await open_store(harness)
         records = {f"s{number}": data for number, data in enumerate(ODD_DATA[:-1])}
-        assert (await expect_batches(store).append_many(records)).keys() == records.keys()
+        with forbid_blocking(store, harness):
+            assert (await expect_batches(store).append_many(records)).keys() == records.keys()
+            assert set(await expect_batches(store).trim_many(dict.fromkeys(records, 1))) == records.keys()
         assert {stream: data_of(await store.read(stream)) for stream in records} == {
             stream: [data] for stream, data in records.items()
         }
-        assert set(await expect_batches(store).trim_many(dict.fromkeys(records, 1))) == records.keys()
 
     async def test_names_rise_across_batches_appends_handles_and_deletions(self, harness: StateHarness) -> None:
         one, two = await open_store(harness), await open_store(harness)
         names = [(await append_all(one, {"s": b"1", "t": b"1"}))["s"], await two.append("s", b"2")]
-        harness.step_clock(-3600.0)
-        names.append((await append_all(one, {"t": b"3", "s": b"3"}))["s"])
-        await two.trim("s", 0)
-        names.append((await append_all(one, {"s": b"4", "t": b"4"}))["s"])
-        names.append(await one.append("s", b"5"))
+        with clock_set_back(harness):
+            names.append((await append_all(one, {"t": b"3", "s": b"3"}))["s"])
+            await two.trim("s", 0)
+            names.append((await append_all(one, {"s": b"4", "t": b"4"}))["s"])
+            names.append(await one.append("s", b"5"))
         assert sorted(set(names)) == names
         assert data_of(await two.read("s")) == [b"4", b"5"]
         assert data_of(await two.read("t")) == [b"1", b"3", b"4"]
+
+    async def test_a_batch_and_an_append_are_both_stored_in_order(self, harness: StateHarness) -> None:
+        """``append_many`` chooses each name and writes its record in one atomic step."""
+
+        async def append(stream: str, data: bytes) -> str:
+            return (await append_all(one, {stream: data}))[stream]
+
+        async with open_rival(harness.store) as rival:
+            one = await open_store(harness)
+            await race_appends(one, rival, append)
 
     async def test_overlapping_batches_lose_and_double_nothing(self, harness: StateHarness) -> None:
         """Handles name the same streams in different orders, and a reader goes on from its last record."""

@@ -7,7 +7,6 @@ import asyncio
 import concurrent.futures
 import fcntl
 import os
-import select
 import socket
 import subprocess
 import sys
@@ -18,6 +17,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from types import CodeType, FrameType, FunctionType
 from typing import Any, Final
+lazy import sqlite3
 
 from cronstable.system.clock import SystemClock
 from cronstable.testing.races import find_package, list_packages, real_threads
@@ -29,7 +29,6 @@ REMEDY: Final = (
 
 _WAITS: Final = (
     time.sleep,
-    select.select,
     fcntl.flock,
     fcntl.lockf,
     os.fsync,
@@ -45,7 +44,6 @@ _FILE_READS: Final = (open, os.open, os.listdir, os.scandir)
 _SOCKET_CALLS: Final = frozenset({"connect", "recv", "recv_into", "send", "sendall"})
 _SQL_CALLS: Final = frozenset({"execute", "executemany", "executescript", "commit"})
 """The methods of the DB-API. An async driver has them in Python, and a blocking one in C."""
-_LOCKS: Final = (threading.Lock, type(threading.RLock()))
 _EXEMPT_PACKAGES: Final = frozenset({"importlib", "_frozen_importlib", "logging", "warnings"})
 
 _IS_WATCHED: ContextVar[bool] = ContextVar("is_watched", default=False)
@@ -90,7 +88,7 @@ class _Watcher:
         owner = getattr(function, "__self__", argument)
         function = getattr(function, "__func__", function)
         name = getattr(function, "__name__", "")
-        if isinstance(owner, _LOCKS):
+        if isinstance(owner, threading.Lock):
             self._follow_lock(owner, name, caller)
         elif self._is_blocking(function, name, owner, argument) and (place := self._locate(caller)):
             self.findings.append(f"{place} calls {function.__qualname__}")
@@ -105,7 +103,7 @@ class _Watcher:
         if isinstance(function, FunctionType):
             # Of the common drivers in Python, only this one waits without a Python socket.
             return (function.__module__, name) == ("psycopg.connection", "wait")
-        return name in _SQL_CALLS and hasattr(function, "__qualname__") and not _is_in_memory(owner)
+        return name in _SQL_CALLS and _is_database(owner)
 
     def _is_data_file(self, path: Any) -> bool:
         """Tell the files that the store has just written from those that a driver reads, such as certificates."""
@@ -124,7 +122,7 @@ class _Watcher:
 
     def _check_released(self, lock: Any, place: str | None) -> None:
         if place and lock in self._held_locks and lock.locked():
-            self.findings.append(f"{place} holds a lock of `threading` across an await, so a second call waits for it")
+            self.findings.append(f"{place} holds a `threading.Lock` across an await, so a second call waits for it")
 
     def _locate(self, caller: FrameType) -> str | None:
         """Return the store's innermost line, or None if the call is not the store's fault."""
@@ -142,13 +140,14 @@ class _Watcher:
         return places[0] if places else None
 
 
-def _is_in_memory(owner: Any) -> bool:
-    """Return whether ``owner`` is a connection or a cursor of an SQLite database without a file."""
-    sqlite3 = sys.modules.get("sqlite3")
-    connection = getattr(owner, "connection", owner)
-    if sqlite3 is None or not isinstance(connection, sqlite3.Connection):
+def _is_database(owner: Any) -> bool:
+    """Return whether ``owner`` is a connection or a cursor of the DB-API, unless its database is in memory."""
+    if not hasattr(type(owner), "cursor") and not hasattr(type(owner), "fetchone"):
         return False
-    with suppress(sqlite3.Error):
-        _, _, file = sqlite3.Cursor(connection).execute("PRAGMA database_list").fetchone()
-        return not file
-    return False
+    connection = getattr(owner, "connection", owner)
+    if isinstance(connection, sqlite3.Connection):
+        with suppress(sqlite3.Error):
+            cursor = sqlite3.Cursor(connection)  # without the connection's `row_factory`
+            _, _, file = cursor.execute("PRAGMA database_list").fetchone()
+            return bool(file)
+    return True

@@ -5,7 +5,10 @@ import pytest
 
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS, Document, HasBulkCalls, StateStore
+from cronstable.testing._state_races import race_puts
+from cronstable.testing.blocking import forbid_blocking
 from cronstable.testing.kit import AsyncContractKit
+from cronstable.testing.rival import open_rival
 from cronstable.testing.state_contract import ODD_NAMES, StateHarness, open_store
 
 
@@ -16,6 +19,14 @@ def _expect_bulk(store: StateStore) -> HasBulkCalls:
 
 class BulkContract(AsyncContractKit, suite=True):
     """The tests that a store with ``read_many``, ``get_many`` and ``put_many`` must pass."""
+
+    async def test_no_bulk_call_holds_up_the_daemon(self, harness: StateHarness) -> None:
+        """The event loop that calls the store also starts the jobs and renews the lease."""
+        bulk = _expect_bulk(await open_store(harness))
+        with forbid_blocking(bulk, harness):
+            await bulk.put_many({"d": (b"1", None)})
+            await bulk.get_many(["d"])
+            await bulk.read_many({"s": 1})
 
     async def test_a_bulk_read_equals_the_single_reads(self, harness: StateHarness) -> None:
         store, other = await open_store(harness), await open_store(harness)
@@ -47,6 +58,16 @@ class BulkContract(AsyncContractKit, suite=True):
         assert {name: each.data for name, each in written.items()} == {"current": b"3", "new": b"4"}
         assert await bulk.get_many([*old, "new"]) == {**written, "stale": newer, "taken": old["taken"], "deleted": None}
         assert await store.put("current", b"5", old["current"].version) is None
+
+    async def test_a_bulk_write_and_a_put_never_both_win(self, harness: StateHarness) -> None:
+        """``put_many`` checks each version and writes its document in one atomic step."""
+
+        async def put(name: str, data: bytes, expect: str | None) -> Document | None:
+            return (await _expect_bulk(one).put_many({name: (data, expect)})).get(name)
+
+        async with open_rival(harness.store) as rival:
+            one = await open_store(harness)
+            await race_puts(one, rival, put)
 
     async def test_overlapping_bulk_writes_have_one_winner_for_each_document(self, harness: StateHarness) -> None:
         store, names = await open_store(harness), [*"abcdefgh"]

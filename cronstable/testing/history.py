@@ -1,5 +1,6 @@
 """Adds the broken promise, and the events that led to it, to each failure of a contract test."""
 
+import dataclasses
 import functools
 import inspect
 from collections import deque
@@ -11,7 +12,7 @@ from unittest.mock import patch
 
 from cronstable.leadership import CasStore
 from cronstable.plugin.contract.lease_store import ClaimLog, LeaseStore, RebootMarks
-from cronstable.plugin.contract.state_store import StateStore
+from cronstable.plugin.contract.state_store import Document, StateStore, StoredRecord
 
 KEPT_EVENTS: Final = 40
 STORE_CALLS: Final = CasStore.__abstractmethods__ | {
@@ -110,7 +111,8 @@ def record_calls(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap ``method``, so that each call is in the history under ``name``."""
 
     def describe(args: tuple[object, ...], kwargs: dict[str, object]) -> str:
-        values = [*(f"{value!r:.160}" for value in args), *(f"{key}={value!r:.160}" for key, value in kwargs.items())]
+        values = [_abridge(value, 160) for value in args]
+        values += [f"{key}={_abridge(value, 160)}" for key, value in kwargs.items()]
         return f"{name}({', '.join(values)})"
 
     def call(*args: object, **kwargs: object) -> object:
@@ -124,7 +126,7 @@ def record_calls(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
         try:
             with unrecorded():  # the calls that the store makes to itself
                 result = await method(*args, **kwargs)
-            outcome = f"-> {result!r:.240}"
+            outcome = f"-> {_abridge(result, 240)}"
             return result
         except Exception as error:
             outcome = f"raised {error!r}"
@@ -133,3 +135,18 @@ def record_calls(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
             record_event(f"{describe(args, kwargs)} {outcome}")
 
     return call_async if inspect.iscoroutinefunction(method) else call
+
+
+def _abridge(value: object, length: int) -> str:
+    """Return the start of ``repr(value)``. Formatting megabytes first would take longer than the store's call."""
+
+    def shorten(part: object) -> object:
+        if isinstance(part, bytes):
+            return part[:length]
+        if isinstance(part, StoredRecord | Document):
+            return dataclasses.replace(part, data=part.data[:length])
+        if isinstance(part, list):
+            return [shorten(item) for item in part[:length]]
+        return part
+
+    return repr(shorten(value))[:length]

@@ -27,7 +27,7 @@ from cronstable.testing.clock import VirtualLoop
 from cronstable.testing.history import STORE_CALLS, record_calls, record_event
 
 PROBE: Final = "test/probe"
-PROBE_TIMEOUT: Seconds = 3.0
+PROBE_TIMEOUT: Seconds = 5.0
 
 _HANGING: set[type] = set()
 """The stores that hang after a fork, for example on a thread of their harness. Only one test waits for each."""

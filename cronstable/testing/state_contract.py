@@ -9,28 +9,38 @@ Each test runs on a new, empty store and on the real event loop. The store's lea
 ``LeaseStoreContract``. Subclass it separately, with a ``LeaseHarness`` for ``store.lease(name)``.
 """
 
+import itertools
 import unicodedata
-from collections.abc import Callable, Coroutine, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, contextmanager
 from typing import Any, Final, Protocol
 
 import anyio
 import anyio.lowlevel
 import pytest
 
+from cronstable.leadership import CasStore
 from cronstable.model.lease import Held, StoreUnavailable, Vacant
 from cronstable.plugin.contract.state_store import (
+    BATCH_STREAMS,
     Document,
+    HasBatches,
+    HasBulkCalls,
     HasPages,
+    HasWarning,
     Inspectable,
     StateStore,
     StoredRecord,
     Topology,
     read_page,
 )
-from cronstable.testing.kit import AsyncContractKit
-from cronstable.testing.lease_contract import TTL, A, B, expect_held
-from cronstable.testing.races import Races
+from cronstable.testing import _state_races
+from cronstable.testing._clock_checks import expect_unix_time
+from cronstable.testing._entry_point import EntryPointContract
+from cronstable.testing.blocking import forbid_blocking
+from cronstable.testing.history import unrecorded
+from cronstable.testing.lease_contract import TTL, A, B, expect_held, expect_seen
+from cronstable.testing.rival import open_rival
 
 ODD_NAMES: Final = (
     "runs/a",
@@ -69,7 +79,13 @@ ODD_NAMES: Final = (
 )
 """Distinct names that some file systems, databases or libraries treat as equal or as paths."""
 
-_SAME_IDS: Final = "If the versions come from `host.ids`, give each handle's FakeHost its own name."
+PATTERN_CHARACTERS: Final = "_%*?[]\\.+()|^${}'\""
+"""The characters that are special in LIKE, glob or regex patterns, or in quoted text."""
+MORE_THAN_A_PAGE: Final = 1001
+"""Many servers answer with at most 100 or 1,000 items, and a cursor for the rest."""
+LONG_STREAM: Final = 102
+NO_CACHE: Final = "Other processes write too. Ask the server's leader in each call, and not a cache or a replica."
+
 ODD_DATA: Final = (b"", b"\0", b"\n", b"{}\n\n", bytes(range(256)), b"\xff\xfe" * 70_000, b"a" * 2**20)
 """Unusual payloads, up to the size that every store must accept (1 MiB)."""
 
@@ -100,6 +116,16 @@ async def open_store(harness: StateHarness) -> StateStore:
     return store
 
 
+@contextmanager
+def clock_set_back(harness: StateHarness, seconds: float = 3600.0) -> Iterator[None]:
+    """Step the wall clock back until the block ends. Later tests may share the clock's server."""
+    harness.step_clock(-seconds)
+    try:
+        yield
+    finally:
+        harness.step_clock(seconds)
+
+
 def data_of(records: Sequence[StoredRecord]) -> list[bytes]:
     """Return the data of each record, in order."""
     return [record.data for record in records]
@@ -111,13 +137,35 @@ def expect_document(document: Document | None) -> Document:
     return document
 
 
-class StateStoreContract(AsyncContractKit, suite=True):
+def _describe_collision(name: str) -> str:
+    return f"The name {name!r:.80} was taken for another. Compare all bytes of a name, or encode it."
+
+
+async def _create_streams(store: StateStore, names: Sequence[str]) -> None:
+    for batch in itertools.batched(names, BATCH_STREAMS, strict=False):
+        done = await store.append_many(dict.fromkeys(batch, b"1")) if isinstance(store, HasBatches) else {}
+        for name in batch:
+            if name not in done:
+                await store.append(name, b"1")
+
+
+async def _create_documents(store: StateStore, names: Sequence[str]) -> None:
+    for batch in itertools.batched(names, BATCH_STREAMS, strict=False):
+        done = await store.put_many(dict.fromkeys(batch, (b"1", None))) if isinstance(store, HasBulkCalls) else {}
+        for name in batch:
+            if name not in done:
+                await store.put(name, b"1", None)
+
+
+class StateStoreContract(EntryPointContract, suite=True):
     """The tests that every state store must pass."""
 
     concurrency = 4
     """The number of handles that write at once. A subclass may set another number."""
 
-    # -- streams ------------------------------------------------------------------------------------------------------
+    # Simple tests come first, because the first failure should name the mistake.
+
+    # -- basics -------------------------------------------------------------------------------------------------------
 
     async def test_a_store_says_who_and_where_it_is(self, harness: StateHarness) -> None:
         """``open`` reports the backend, the location and the topology."""
@@ -128,18 +176,66 @@ class StateStoreContract(AsyncContractKit, suite=True):
 
     async def test_an_empty_store_has_nothing(self, harness: StateHarness) -> None:
         store = await open_store(harness)
-        assert list(await store.streams()) == list(await store.documents()) == []
-        assert list(await store.read("s")) == []
-        assert await store.get("d") is None
+        assert list(await store.streams()) == list(await store.documents()) == [], (
+            "A new store has names. Give each test an empty store, such as its own key prefix."
+        )
+        assert list(await store.read("s")) == [], "read must return no records for a missing stream."
+        assert await store.get("d") is None, "get must return None for a missing document."
 
     async def test_a_record_is_there_for_every_handle_once_it_is_acknowledged(self, harness: StateHarness) -> None:
         """Other handles can read a record as soon as ``append`` returns."""
         one, two = await open_store(harness), await open_store(harness)
-        assert list(await two.read("s")) == []
+        assert list(await two.read("s")) == list(await two.streams()) == []
+        records = []
         for number in range(3):
-            name = await one.append("s", b"%d" % number)
-            assert (await two.read("s"))[-1] == StoredRecord(name, b"%d" % number)
-        assert data_of(await two.read("s")) == [b"0", b"1", b"2"]
+            records.append(StoredRecord(await one.append("s", b"%d" % number), b"%d" % number))
+            found = list(await two.read("s"))
+            assert len(found) == len(records), f"read missed a record that another handle has appended. {NO_CACHE}"
+            assert found == records, "read must return the oldest record first, each with the name that append gave."
+        assert list(await two.streams()) == ["s"], f"streams missed a stream of another handle. {NO_CACHE}"
+        await one.trim("s", 1)
+        assert list(await one.read("s")) == records[-1:], "trim must keep only the newest `keep` records."
+        assert len(await two.read("s")) == 1, f"read returned a record that another handle has deleted. {NO_CACHE}"
+
+    async def test_a_document_is_current_for_every_handle(self, harness: StateHarness) -> None:
+        """Other handles see a change of a document as soon as its call returns."""
+        one, two = await open_store(harness), await open_store(harness)
+        assert await two.get("d") is None
+        assert list(await two.documents()) == []
+        version = None
+        # Each handle reads what the other has written over its own write.
+        for number, (writer, reader) in enumerate([(one, two), (two, one), (one, two)]):
+            written = await writer.put("d", b"%d" % number, version)
+            assert written is not None, f"put refused the current version. {NO_CACHE}"
+            found = await reader.get("d")
+            assert found is not None, f"get missed a document that another handle has written. {NO_CACHE}"
+            assert found.data == b"%d" % number, f"get returned other data than the last put has written. {NO_CACHE}"
+            assert found == written, "put must return the same data and version as the next get."
+            version = found.version
+        assert list(await two.documents()) == ["d"], f"documents missed a document of another handle. {NO_CACHE}"
+        assert await one.delete("d", written.version), "delete must return True for the current version."
+        assert await two.get("d") is None, f"get returned a document that another handle has deleted. {NO_CACHE}"
+
+    async def test_no_call_blocks_the_event_loop(self, harness: StateHarness) -> None:
+        """The event loop that calls the store also starts the jobs and renews the lease."""
+        store = harness.store()
+        with forbid_blocking(store, harness):
+            await store.open()
+            names = [await store.append("s", b"%d" % number) for number in range(3)]
+            written = expect_document(await store.put("d", b"1", None))
+            await store.read("s")
+            await read_page(store, "s")
+            await store.streams()
+            await store.put_aside("s", names[0])
+            await store.trim("s", 1)
+            await store.get("d")
+            await store.documents()
+            await store.delete("d", written.version)
+            await store.lease("l").acquire(A, TTL, nonce="n1")
+            if isinstance(store, HasWarning):
+                await store.find_warning()
+
+    # -- streams ------------------------------------------------------------------------------------------------------
 
     async def test_records_outlive_the_handle_that_wrote_them(self, harness: StateHarness) -> None:
         store = await open_store(harness)
@@ -148,14 +244,17 @@ class StateStoreContract(AsyncContractKit, suite=True):
         await store.aclose()
         await store.aclose()
         other = await open_store(harness)
-        assert data_of(await other.read("s")) == [b"1"]
-        assert expect_document(await other.get("d")).data == b"2"
+        problem = "A write is gone after aclose. Commit each write before its call returns."
+        assert data_of(await other.read("s")) == [b"1"], problem
+        assert expect_document(await other.get("d")).data == b"2", problem
 
     async def test_names_rise_by_text_whoever_appends(self, harness: StateHarness) -> None:
         """Record names sort as strings in the order of the appends, across handles."""
         stores = [await open_store(harness) for _ in range(3)]
         names = [await stores[number % 3].append("s", b"%d" % number) for number in range(12)]
-        assert sorted(set(names)) == names
+        assert sorted(set(names)) == names, (
+            "A name does not sort after the earlier ones. Take it from a counter in the store, and pad it with zeros."
+        )
         assert [record.name for record in await stores[0].read("s")] == names
         assert data_of(await stores[0].read("s")) == [b"%d" % number for number in range(12)]
 
@@ -163,11 +262,11 @@ class StateStoreContract(AsyncContractKit, suite=True):
         """Record names keep increasing after the wall clock steps back."""
         one, two = await open_store(harness), await open_store(harness)
         names = [await one.append("s", b"1"), await two.append("s", b"2")]
-        harness.step_clock(-3600.0)
-        names += [await two.append("s", b"3"), await one.append("s", b"4")]
-        late = await open_store(harness)
-        names.append(await late.append("s", b"5"))
-        assert sorted(set(names)) == names
+        with clock_set_back(harness):
+            names += [await two.append("s", b"3"), await one.append("s", b"4")]
+            late = await open_store(harness)
+            names.append(await late.append("s", b"5"))
+        assert sorted(set(names)) == names, "The names follow a clock. Take them from a counter in the store."
         assert data_of(await late.read("s")) == [b"1", b"2", b"3", b"4", b"5"]
 
     async def test_a_name_is_never_used_again(self, harness: StateHarness) -> None:
@@ -176,13 +275,59 @@ class StateStoreContract(AsyncContractKit, suite=True):
         names = [await store.append("s", b"1"), await store.append("s", b"2")]
         await store.put_aside("s", names[-1])
         names.append(await store.append("s", b"3"))
-        harness.step_clock(-3600.0)
-        await store.trim("s", 0)
-        names.append(await (await open_store(harness)).append("s", b"4"))
-        await store.put_aside("s", names[-1])
-        names.append(await (await open_store(harness)).append("s", b"5"))
-        assert sorted(set(names)) == names
+        with clock_set_back(harness):
+            await store.trim("s", 0)
+            names.append(await (await open_store(harness)).append("s", b"4"))
+            await store.put_aside("s", names[-1])
+            names.append(await (await open_store(harness)).append("s", b"5"))
+        assert sorted(set(names)) == names, "A name came back. Keep the counter when its records are removed."
         assert data_of(await store.read("s")) == [b"5"]
+
+    async def test_a_limit_keeps_the_newest_and_after_leaves_out_what_was_seen(self, harness: StateHarness) -> None:
+        """``limit`` selects the newest records, and ``after`` selects those with a higher name."""
+        store = await open_store(harness)
+        names = [await store.append("s", b"%d" % number) for number in range(5)]
+        assert data_of(await store.read("s", limit=2)) == [b"3", b"4"], "`limit` selects the newest records."
+        assert data_of(await store.read("s", limit=9)) == [b"0", b"1", b"2", b"3", b"4"]
+        assert data_of(await store.read("s", limit=0)) == [], "`limit=0` means no records. Only None means all."
+        assert data_of(await store.read("s", after=names[1])) == [b"2", b"3", b"4"], "`after` is exclusive."
+        assert data_of(await store.read("s", limit=1, after=names[1])) == [b"4"]
+        assert data_of(await store.read("s", limit=4, after=names[3])) == [b"4"]
+        assert data_of(await store.read("s", after=names[4])) == []
+        await store.trim("s", 2)
+        assert data_of(await store.read("s", after=names[0])) == [b"3", b"4"]
+
+    async def test_trimming_keeps_the_newest_and_touches_nothing_else(self, harness: StateHarness) -> None:
+        store = await open_store(harness)
+        for stream in ("s", "s/t", "st", "S"):
+            for number in range(4):
+                await store.append(stream, b"%d" % number)
+        await store.trim("s", 9)
+        await store.trim("s", 4)
+        assert len(await store.read("s")) == 4
+        await store.trim("s", 2)
+        assert data_of(await store.read("s")) == [b"2", b"3"], "trim must keep the newest records."
+        await store.trim("s", 0)
+        await store.trim("s", 0)
+        await store.trim("nothing", 0)
+        await store.trim("nothing", 3)
+        assert list(await store.read("s")) == [], "`keep=0` deletes the stream."
+        assert list(await store.streams()) == ["S", "s/t", "st"], "streams must list those that have records."
+        assert [len(await store.read(stream)) for stream in ("S", "s/t", "st")] == [4, 4, 4]
+
+    async def test_a_record_that_is_put_aside_leaves_its_stream_and_is_kept(self, harness: StateHarness) -> None:
+        store = await open_store(harness)
+        names = [await store.append("s", b"%d" % number) for number in range(3)]
+        other = await store.append("t", b"other")
+        await store.put_aside("s", names[1])
+        await store.put_aside("s", names[1])
+        await store.put_aside("s", "nothing")
+        await store.put_aside("nothing", names[0])
+        assert data_of(await (await open_store(harness)).read("s")) == [b"0", b"2"]
+        assert list(await harness.aside()) == [b"1"], "put_aside must keep the record's bytes, once."
+        await store.put_aside("t", other)
+        assert list(await store.streams()) == ["s"]
+        assert sorted(await harness.aside()) == [b"1", b"other"]
 
     async def test_pages_are_bounded_and_hold_each_record_once(self, harness: StateHarness) -> None:
         """The pages of ``HasPages`` cross gaps and a trimmed start. A store without it has one page."""
@@ -200,58 +345,14 @@ class StateStoreContract(AsyncContractKit, suite=True):
             assert size <= 20 * 2**20, "a page is too large"
             assert before is None or last < before, "a page repeats a record"
             found[:0], before = page, page[0].name
-        assert [record.name for record in found] == names[1:-19] + names[-2:]
+        assert [record.name for record in found] == names[1:-19] + names[-2:], (
+            "The pages must hold each record once, oldest first."
+        )
         is_intact = data_of(found) == [b"", *large, b"x", b"x"]
         assert is_intact, "a page has other data than was appended"
         if isinstance(store, HasPages):
             last = (await store.read_before("s", names[-3]))[-1].name
             assert last == names[-20], "a page must also begin at a deleted record"
-
-    async def test_a_limit_keeps_the_newest_and_after_leaves_out_what_was_seen(self, harness: StateHarness) -> None:
-        """``limit`` selects the newest records, and ``after`` selects those with a higher name."""
-        store = await open_store(harness)
-        names = [await store.append("s", b"%d" % number) for number in range(5)]
-        assert data_of(await store.read("s", limit=2)) == [b"3", b"4"]
-        assert data_of(await store.read("s", limit=9)) == [b"0", b"1", b"2", b"3", b"4"]
-        assert data_of(await store.read("s", limit=0)) == []
-        assert data_of(await store.read("s", after=names[1])) == [b"2", b"3", b"4"]
-        assert data_of(await store.read("s", limit=1, after=names[1])) == [b"4"]
-        assert data_of(await store.read("s", limit=4, after=names[3])) == [b"4"]
-        assert data_of(await store.read("s", after=names[4])) == []
-        await store.trim("s", 2)
-        assert data_of(await store.read("s", after=names[0])) == [b"3", b"4"]
-
-    async def test_trimming_keeps_the_newest_and_touches_nothing_else(self, harness: StateHarness) -> None:
-        store = await open_store(harness)
-        for stream in ("s", "s/t", "st", "S"):
-            for number in range(4):
-                await store.append(stream, b"%d" % number)
-        await store.trim("s", 9)
-        await store.trim("s", 4)
-        assert len(await store.read("s")) == 4
-        await store.trim("s", 2)
-        assert data_of(await store.read("s")) == [b"2", b"3"]
-        await store.trim("s", 0)
-        await store.trim("s", 0)
-        await store.trim("nothing", 0)
-        await store.trim("nothing", 3)
-        assert list(await store.read("s")) == []
-        assert list(await store.streams()) == ["S", "s/t", "st"]
-        assert [len(await store.read(stream)) for stream in ("S", "s/t", "st")] == [4, 4, 4]
-
-    async def test_a_record_that_is_put_aside_leaves_its_stream_and_is_kept(self, harness: StateHarness) -> None:
-        store = await open_store(harness)
-        names = [await store.append("s", b"%d" % number) for number in range(3)]
-        other = await store.append("t", b"other")
-        await store.put_aside("s", names[1])
-        await store.put_aside("s", names[1])
-        await store.put_aside("s", "nothing")
-        await store.put_aside("nothing", names[0])
-        assert data_of(await (await open_store(harness)).read("s")) == [b"0", b"2"]
-        assert list(await harness.aside()) == [b"1"]
-        await store.put_aside("t", other)
-        assert list(await store.streams()) == ["s"]
-        assert sorted(await harness.aside()) == [b"1", b"other"]
 
     # -- names and data -----------------------------------------------------------------------------------------------
 
@@ -262,56 +363,75 @@ class StateStoreContract(AsyncContractKit, suite=True):
             await store.append(name, name.encode())
         other = await open_store(harness)
         for name in ODD_NAMES:
-            assert data_of(await other.read(name)) == [name.encode()], name
-        assert list(await other.streams()) == sorted(ODD_NAMES)
-        assert list(await other.documents()) == []
+            assert data_of(await other.read(name)) == [name.encode()], _describe_collision(name)
+        assert list(await other.streams()) == sorted(ODD_NAMES), "List each name unchanged, in the order of `sorted`."
+        assert list(await other.documents()) == [], "documents listed a stream. Keep both kinds of names apart."
 
     async def test_two_names_that_differ_anywhere_are_two_documents(self, harness: StateHarness) -> None:
         """Similar or unusual document names do not collide."""
         store = await open_store(harness)
         for name in ODD_NAMES:
-            assert await store.put(name, name.encode(), None) is not None, name
+            assert await store.put(name, name.encode(), None) is not None, _describe_collision(name)
         other = await open_store(harness)
         for name in ODD_NAMES:
-            assert expect_document(await other.get(name)).data == name.encode(), name
-        assert list(await other.documents()) == sorted(ODD_NAMES)
-        assert list(await other.streams()) == []
+            assert expect_document(await other.get(name)).data == name.encode(), _describe_collision(name)
+        assert list(await other.documents()) == sorted(ODD_NAMES), "List each name unchanged, in the order of `sorted`."
+        assert list(await other.streams()) == [], "streams listed a document. Keep both kinds of names apart."
 
     async def test_a_prefix_is_text_and_not_a_folder(self, harness: StateHarness) -> None:
         """Listings are sorted and match the prefix as a plain string."""
         store = await open_store(harness)
-        for name in ("runs/b", "runs/a", "runs", "run", "Runs/a", "runs/é", "x"):
+        names = ("runs/b", "runs/a", "runs", "run", "Runs/a", "runs/é", "x")
+        for name in names:
             await store.append(name, b"1")
             await store.put(name, b"2", None)
         for listing in (store.streams, store.documents):
-            assert list(await listing()) == ["Runs/a", "run", "runs", "runs/a", "runs/b", "runs/é", "x"]
-            assert list(await listing("runs/")) == ["runs/a", "runs/b", "runs/é"]
-            assert list(await listing("run")) == ["run", "runs", "runs/a", "runs/b", "runs/é"]
-            assert list(await listing("runs/a")) == ["runs/a"]
-            assert list(await listing("y")) == []
+            assert list(await listing()) == sorted(names), "Sort the names by code point, as `sorted` does."
+            for prefix in ("runs/", "run", "runs/a", "y"):
+                assert list(await listing(prefix)) == [name for name in sorted(names) if name.startswith(prefix)], (
+                    f"The prefix {prefix!r} selects other names than `str.startswith` does. "
+                    "A prefix is case-sensitive, and need not end at a slash."
+                )
+
+    async def test_a_prefix_is_no_pattern(self, harness: StateHarness) -> None:
+        """Each character of a prefix stands for itself."""
+        store = await open_store(harness)
+        prefixes = [*(f"a{character}" for character in PATTERN_CHARACTERS), "a[b]"]
+        # The last two are above the end of a range that stops at the prefix plus "~", "\xff" or "\uffff".
+        names = sorted([*(f"{prefix}c" for prefix in prefixes), "abc", "aé", "a\U0001f600"])
+        for name in names:
+            await store.append(name, b"1")
+            await store.put(name, b"1", None)
+        for listing in (store.streams, store.documents):
+            for prefix in (*prefixes, "a", "c"):
+                assert list(await listing(prefix)) == [name for name in names if name.startswith(prefix)], (
+                    f"The prefix {prefix!r} selects other names than `str.startswith` does. "
+                    "Escape it in a LIKE, glob or regex pattern, and allow any character after it."
+                )
 
     async def test_data_come_back_byte_for_byte(self, harness: StateHarness) -> None:
         store = await open_store(harness)
         for data in ODD_DATA:
             await store.append("s", data)
         other = await open_store(harness)
-        assert data_of(await other.read("s")) == list(ODD_DATA)
+        problem = "The data has changed. Store it as bytes, which may be empty or 1 MiB long."
+        assert data_of(await other.read("s")) == list(ODD_DATA), problem
         version = None
         for data in ODD_DATA:
             version = expect_document(await store.put("d", data, version)).version
-            assert expect_document(await other.get("d")) == Document(data, version)
+            assert expect_document(await other.get("d")) == Document(data, version), problem
 
     # -- documents ----------------------------------------------------------------------------------------------------
 
     async def test_a_document_is_written_only_over_the_version_that_was_named(self, harness: StateHarness) -> None:
         """``put`` succeeds only if the expected version is the current one."""
         one, two = await open_store(harness), await open_store(harness)
-        assert await one.put("d", b"x", "nothing") is None
+        assert await one.put("d", b"x", "nothing") is None, "put must return None if `expect` names a missing document."
         first = expect_document(await one.put("d", b"1", None))
         assert await two.get("d") == first
-        assert await two.put("d", b"x", None) is None
+        assert await two.put("d", b"x", None) is None, "None in `expect` means that the document must be absent."
         second = expect_document(await two.put("d", b"2", first.version))
-        assert await one.put("d", b"x", first.version) is None
+        assert await one.put("d", b"x", first.version) is None, "put must return None for an old version."
         assert await one.get("d") == second == Document(b"2", second.version)
 
     async def test_a_version_is_good_for_one_write_also_when_the_data_come_back(self, harness: StateHarness) -> None:
@@ -320,7 +440,7 @@ class StateStoreContract(AsyncContractKit, suite=True):
         first = expect_document(await store.put("d", b"1", None))
         second = expect_document(await store.put("d", b"2", first.version))
         third = expect_document(await store.put("d", b"1", second.version))
-        assert len({first.version, second.version, third.version}) == 3
+        assert len({first.version, second.version, third.version}) == 3, "A version must not depend on the data."
         assert await store.put("d", b"x", first.version) is None
         assert expect_document(await store.put("d", b"1", third.version)).version != third.version
 
@@ -330,7 +450,7 @@ class StateStoreContract(AsyncContractKit, suite=True):
         assert await one.delete("d", "nothing") is False
         first = expect_document(await one.put("d", b"1", None))
         second = expect_document(await one.put("d", b"2", first.version))
-        assert await two.delete("d", first.version) is False
+        assert await two.delete("d", first.version) is False, "delete must return False for an old version."
         assert await one.get("d") == second
         assert await two.delete("d", second.version) is True
         assert await one.get("d") is None
@@ -338,7 +458,15 @@ class StateStoreContract(AsyncContractKit, suite=True):
         assert await one.delete("d", second.version) is False
         assert await one.put("d", b"x", second.version) is None
         again = expect_document(await one.put("d", b"2", None))
-        assert again.version not in (first.version, second.version)
+        assert again.version not in (first.version, second.version), "A version must not come back after a delete."
+
+    async def test_writes_in_two_threads_never_both_replace_one_version(self, harness: StateHarness) -> None:
+        """``put`` and ``delete`` check the version and write in one atomic step, and ``get`` reads in one."""
+        async with open_rival(harness.store) as rival:
+            one = await open_store(harness)
+            await _state_races.race_puts(one, rival, one.put)
+            await _state_races.race_a_delete(one, rival)
+            await _state_races.race_a_get(one, rival)
 
     async def test_of_many_that_write_one_version_exactly_one_does(self, harness: StateHarness) -> None:
         """Exactly one of several concurrent writes over the same version succeeds."""
@@ -357,21 +485,9 @@ class StateStoreContract(AsyncContractKit, suite=True):
             async with anyio.create_task_group() as tasks:
                 for writer in range(self.concurrency):
                     tasks.start_soon(write, writer)
-            assert len(done) == 1
+            assert len(done) == 1, "Of several writes over one version, exactly one must succeed. Compare in the write."
             assert await stores[0].get("d") == done[0]
             version = done[0].version
-
-    async def test_writes_in_two_threads_never_both_replace_one_version(self, harness: StateHarness) -> None:
-        """``put`` checks the version and writes the document in one atomic step."""
-        one, two = await open_store(harness), await open_store(harness)
-        await one.put("d", b"first", None)
-        for turn in (races := Races(one)):
-            current = await one.get("d")
-            assert current is not None
-            written = await races.run(
-                one.put("d", b"a%d" % turn, current.version), two.put("d", b"b%d" % turn, current.version)
-            )
-            assert None in written, f"Two writes replaced the same version. {_SAME_IDS}"
 
     async def test_a_counter_that_many_raise_loses_nothing(self, harness: StateHarness) -> None:
         """Concurrent compare-and-swap increments lose no update."""
@@ -392,6 +508,13 @@ class StateStoreContract(AsyncContractKit, suite=True):
         assert expect_document(await (await open_store(harness)).get("d")).data == b"%d" % (rounds * self.concurrency)
 
     # -- concurrency --------------------------------------------------------------------------------------------------
+
+    async def test_appends_in_two_threads_are_both_stored_in_order(self, harness: StateHarness) -> None:
+        """``append`` chooses the name and writes the record in one atomic step, and no removal undoes that."""
+        async with open_rival(harness.store) as rival:
+            one = await open_store(harness)
+            await _state_races.race_appends(one, rival, one.append)
+            await _state_races.race_removals(one, rival)
 
     async def test_a_reader_that_goes_on_where_it_was_misses_nothing(self, harness: StateHarness) -> None:
         """A reader that resumes with ``after`` misses no record of concurrent writers."""
@@ -428,26 +551,6 @@ class StateStoreContract(AsyncContractKit, suite=True):
         for writer in range(self.concurrency):
             own = [data for data in seen if data.startswith(b"%d-" % writer)]
             assert own == [b"%d-%d" % (writer, number) for number in range(each)]
-
-    async def test_appends_in_two_threads_are_both_stored_in_order(self, harness: StateHarness) -> None:
-        """``append`` chooses the name and writes the record in one atomic step."""
-        one, two = await open_store(harness), await open_store(harness)
-        remedy = "Choose the name and write the record in one transaction that locks the stream."
-
-        async def append_and_read(stream: str) -> Sequence[StoredRecord]:
-            await two.append(stream, b"rival")
-            return await two.read(stream)
-
-        for turn in (races := Races(one)):
-            stream = f"s{turn}"
-            await one.append(stream, b"before")
-            name, seen = await races.run(one.append(stream, b"first"), append_and_read(stream))
-            assert name is not None, f"An append failed, because another one overlapped it. {remedy}"
-            assert seen is not None, f"An append or a read failed, because an append overlapped it. {remedy}"
-            stored = data_of(await two.read(stream))
-            assert sorted(stored) == [b"before", b"first", b"rival"], f"One append overwrote the other. {remedy}"
-            later = await two.read(stream, after=seen[-1].name)
-            assert data_of([*seen, *later]) == stored, f"A record appeared behind one that was read already. {remedy}"
 
     async def test_trimming_never_takes_what_is_being_written(self, harness: StateHarness) -> None:
         """A concurrent ``trim`` never removes the newest record."""
@@ -507,27 +610,27 @@ class StateStoreContract(AsyncContractKit, suite=True):
         store = await open_store(harness)
         name = await store.append("s", b"1")
         version = expect_document(await store.put("d", b"1", None)).version
-        calls: tuple[Callable[[], Coroutine[Any, Any, object]], ...] = (
-            lambda: store.append("s", b"2"),
-            lambda: store.read("s"),
-            lambda: store.trim("s", 0),
-            lambda: store.put_aside("s", name),
-            lambda: store.get("d"),
-            lambda: store.put("d", b"2", version),
-            lambda: store.delete("d", version),
-            lambda: store.streams(),
-            lambda: store.documents(),
-            lambda: store.lease("l").acquire(A, TTL, nonce="n1"),
-            lambda: store.lease("l").observe(),
-            lambda: harness.store().open(),
-        )
+        calls: dict[str, Callable[[], Coroutine[Any, Any, object]]] = {
+            "append": lambda: store.append("s", b"2"),
+            "read": lambda: store.read("s"),
+            "trim": lambda: store.trim("s", 0),
+            "put_aside": lambda: store.put_aside("s", name),
+            "get": lambda: store.get("d"),
+            "put": lambda: store.put("d", b"2", version),
+            "delete": lambda: store.delete("d", version),
+            "streams": lambda: store.streams(),
+            "documents": lambda: store.documents(),
+            "A lease's acquire": lambda: store.lease("l").acquire(A, TTL, nonce="n1"),
+            "A lease's observe": lambda: store.lease("l").observe(),
+            "open": lambda: harness.store().open(),
+        }
         async with harness.outage():
-            for number, call in enumerate(calls):
+            for method, call in calls.items():
                 try:
                     await call()
                 except StoreUnavailable:
                     continue
-                pytest.fail(f"call number {number} worked during an outage")
+                pytest.fail(f"{method} returned during an outage. Raise StoreUnavailable.")
             await store.aclose()
 
     async def test_what_was_acknowledged_is_there_after_an_outage(self, harness: StateHarness) -> None:
@@ -569,9 +672,13 @@ class StateStoreContract(AsyncContractKit, suite=True):
         """All handles share the lease of a given name."""
         one, two = await open_store(harness), await open_store(harness)
         grant = expect_held(await one.lease("slots/a").acquire(A, TTL, nonce="n1"))
-        assert not isinstance(await two.lease("slots/a").acquire(B, TTL, nonce="n2"), Held)
+        assert not isinstance(await two.lease("slots/a").acquire(B, TTL, nonce="n2"), Held), (
+            "Two handles hold the lease of one name. Keep it in the store."
+        )
         await one.lease("slots/a").release(grant, ())
-        assert expect_held(await two.lease("slots/a").acquire(B, TTL, nonce="n3")).fence > grant.fence
+        assert expect_held(await two.lease("slots/a").acquire(B, TTL, nonce="n3")).fence > grant.fence, (
+            "The fence must increase after a release."
+        )
 
     async def test_leases_of_two_names_have_nothing_to_do_with_each_other(self, harness: StateHarness) -> None:
         """Leases with different names are independent, and are not listed as streams or documents."""
@@ -581,17 +688,53 @@ class StateStoreContract(AsyncContractKit, suite=True):
             expect_held(await store.lease(name).acquire(A, TTL, nonce=f"n{number}"))
         await store.append("a", b"1")
         await store.put("a", b"2", None)
-        assert list(await store.streams()) == list(await store.documents()) == ["a"]
+        assert list(await store.streams()) == list(await store.documents()) == ["a"], (
+            "A listing has the name of a lease. Keep leases apart."
+        )
         seen = await store.lease("b").observe()
-        assert isinstance(seen, Vacant)
+        assert isinstance(seen, Vacant), "A new name must have a free lease."
+
+    async def test_a_lease_reports_unix_times(self, harness: StateHarness) -> None:
+        """The host compares the times of a store with its own."""
+        lease = (await open_store(harness)).lease("l")
+        grant = expect_held(await lease.acquire(A, TTL, nonce="n1"))
+        record = expect_seen(await lease.observe())
+        for expiry in (grant.expires_at, record.expires_at):
+            if expiry is not None:
+                expect_unix_time(expiry - grant.ttl, lease)
+        if isinstance(lease, CasStore):
+            expect_unix_time(await lease.read_time(), lease)
 
     async def test_a_fence_grows_over_every_term_of_its_lease(self, harness: StateHarness) -> None:
         """The fence increases with each term, even if the wall clock steps back."""
         fences = []
         for number in range(4):
-            store = await open_store(harness)
-            grant = expect_held(await store.lease("l").acquire(A if number % 2 else B, TTL, nonce=f"n{number}"))
-            fences.append(grant.fence)
-            await store.lease("l").release(grant, ())
-            harness.step_clock(-3600.0)
-        assert sorted(set(fences)) == fences
+            with clock_set_back(harness, 3600.0 * number):
+                store = await open_store(harness)
+                grant = expect_held(await store.lease("l").acquire(A if number % 2 else B, TTL, nonce=f"n{number}"))
+                fences.append(grant.fence)
+                await store.lease("l").release(grant, ())
+        assert sorted(set(fences)) == fences, "The fence must increase with each term, whatever the clock says."
+
+    # -- sizes -----------------------------------------------------------------------------------------------------------
+
+    async def test_a_listing_is_longer_than_a_page_of_the_server(self, harness: StateHarness) -> None:
+        """A site has thousands of streams, documents and records."""
+        store = await open_store(harness)
+        names = [f"n/{number:04d}" for number in range(MORE_THAN_A_PAGE)]
+        with unrecorded():
+            await _create_streams(store, names)
+            await _create_documents(store, names)
+            # A stream is short, because the host trims it.
+            for _ in range(LONG_STREAM - 1):
+                await store.append(names[0], b"1")
+        count = len(await store.read(names[0]))
+        assert count == LONG_STREAM, f"read returned {count} records for {LONG_STREAM}. Follow the server's cursor."
+        for method in ("streams", "documents"):
+            for prefix in ("", "n/"):
+                found = list(await getattr(store, method)(prefix))
+                is_whole = found == names
+                assert is_whole, (
+                    f"{method} returned {len(found)} names for {len(names)}. "
+                    "Follow the server's cursor to the last page, drop repeated names, and sort the result."
+                )

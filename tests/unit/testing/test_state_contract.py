@@ -6,6 +6,7 @@ import unicodedata
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from dataclasses import replace
+from functools import partial
 
 import anyio
 import anyio.lowlevel
@@ -24,7 +25,8 @@ from cronstable.api import (
     Unreadable,
 )
 from cronstable.builtin.memory_state import Contents, LeaseSlot, MemoryStateStore
-from cronstable.testing.clock import VirtualClock
+from cronstable.testing._entry_point import EntryPointContract
+from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.faults import FaultyStateStore, FaultyStore, Hang, LoseAnswer
 from cronstable.testing.kit import violations
 from cronstable.testing.lease_contract import TTL, A, LeaseStoreContract
@@ -252,7 +254,7 @@ class AfterIsIncluded(MemoryStateStore):
 class TrimsTheNewest(MemoryStateStore):
     async def trim(self, stream: str, keep: int) -> None:
         for name in list(self.contents.streams.get(stream, {}))[keep:]:
-            self._take(stream, name)
+            self._remove(stream, name)
 
 
 class TrimsByPrefix(MemoryStateStore):
@@ -271,13 +273,13 @@ class LeavesEmptyStreams(MemoryStateStore):
 
 class ThrowsAwayWhatIsPutAside(MemoryStateStore):
     async def put_aside(self, stream: str, name: str) -> None:
-        self._take(stream, name)
+        self._remove(stream, name)
 
 
 class FailsOnMissingRecord(MemoryStateStore):
     async def put_aside(self, stream: str, name: str) -> None:
         self.contents.aside[stream, name] = self.contents.streams[stream][name]
-        self._take(stream, name)
+        self._remove(stream, name)
 
 
 class PrefixIsAFolder(MemoryStateStore):
@@ -314,7 +316,7 @@ class PutsBlindly(MemoryStateStore):
 
 class ComparesThenWrites(MemoryStateStore):
     async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
-        if not self._is(document, expect):
+        if not self._has_version(document, expect):
             return None
         await anyio.lowlevel.checkpoint()
         current = self.contents.documents[document] = Document(data, self.contents.allocate_id())
@@ -454,6 +456,9 @@ PLANTED: dict[str, type[MemoryStateStore]] = {
 }
 
 
+RAISED_BY_THE_STORE = {"FailsOnMissingRecord": KeyError, "StaysLockedWhenCancelled": ExceptionGroup}
+
+
 def test_the_memory_store_violates_nothing() -> None:
     assert violations(StateStoreContract, StateHarness) == {}
     assert violations(LeaseStoreContract, LeaseHarness) == {}
@@ -461,8 +466,16 @@ def test_the_memory_store_violates_nothing() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", sorted(PLANTED))
-def test_the_contract_catches(bug: str) -> None:
-    assert violations(StateStoreContract, lambda: StateHarness(PLANTED[bug]))
+def test_the_first_failure_of_each_bug_says_why(bug: str) -> None:
+    def run_suite():
+        for name in StateStoreContract.kit_tests():
+            if name not in EntryPointContract.kit_tests():
+                run_virtual(partial(getattr(StateStoreContract(), name), StateHarness(PLANTED[bug])))
+
+    with pytest.raises(RAISED_BY_THE_STORE.get(bug, AssertionError)) as failure:
+        run_suite()
+    assert str(failure.value)
+    assert not str(failure.value).startswith("assert ")
 
 
 @pytest.mark.parametrize(
