@@ -15,6 +15,13 @@ VIOLATIONS = """async (part) => {
 """Applies axe's rules up to level AA, and its best practices and experimental rules, to a selector or the page."""
 OVERFLOWING = """() => [...document.querySelectorAll("html, .lead, .tabs, .tablist, .panel, .card, .row > *")]
     .filter((box) => box.scrollWidth > box.clientWidth + 1).map((box) => box.className || box.tagName)"""
+UNREADABLE = """(selector) => [...document.querySelectorAll(selector)].filter((box) => {
+    const { left, right, top, bottom } = box.getBoundingClientRect();
+    const isSeen = (y) => box.contains(document.elementFromPoint((left + right) / 2, y));
+    const isCut = box.scrollWidth > box.clientWidth + 1 || box.scrollHeight > box.clientHeight + 1;
+    return isCut || !isSeen(top + 2) || !isSeen(bottom - 2);
+}).map((box) => box.textContent)"""
+"""Returns the texts of a selector's elements that are hidden, cut, covered or off the screen."""
 CHECKS = Path(__file__).with_name("checks.js").read_text("utf-8")
 PEER = {
     "host": "node-b:8443",

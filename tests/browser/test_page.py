@@ -223,7 +223,8 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
     expect(page.get_by_label("Cluster")).to_contain_text("a: started late")
     expect(page.get_by_label("Cluster")).to_contain_text(re.compile(r"won[1-9]\d*Claims not won\d+Late starts\D+[1-9]"))
     assert page.evaluate("window.same") is True
-    expect(page_of_first.locator(".banner").first).to_contain_text("No contact with first")
+    expect(page_of_first.locator(".banner")).to_have_text([re.compile("No contact with first")])
+    expect(page_of_first.get_by_role("table", name="Members").locator(".chip")).to_have_text(["unknown"])
     expect(page_of_first.locator("#link")).to_have_text("no contact")
     # The banner must stay while the node is down. A few clock ticks cover several polls.
     page_of_first.evaluate(BANNERS_GONE)

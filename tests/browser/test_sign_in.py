@@ -1,5 +1,7 @@
 """The link that signs in, and the page of a caller who may only read the state."""
 
+import re
+import signal
 from typing import Any
 
 from playwright.sync_api import expect
@@ -10,8 +12,8 @@ WEB = {"authTokens": [{"value": "a+b/c=", "scopes": ["control"], "label": "ops"}
 
 
 def test_a_link_signs_in_and_leaves_no_token_behind(daemons: Any, open_page: Any, page_errors: Any) -> None:
-    page_errors.expected = ("401",)
-    node = daemons({"name": "a"}, name="link", web=WEB)
+    page_errors.expected = ("401", "net::ERR_")  # The revocation ends the event stream.
+    node = daemons({"name": "a", "command": "false"}, name="link", web=WEB)
     node.wait_until_ready()
     page = open_page(f"{node.url}#token=a%2Bb%2Fc%3D")
     expect(page.locator("#access")).to_have_text("ops")
@@ -23,6 +25,15 @@ def test_a_link_signs_in_and_leaves_no_token_behind(daemons: Any, open_page: Any
     expect(page.locator("#access")).to_have_text("ops")
     entries = page.context.new_cdp_session(page).send("Page.getNavigationHistory")["entries"]
     assert [entry["url"] for entry in entries if "token" in entry["url"]] == []
+
+    node.headers = {"Authorization": "Bearer a+b/c="}
+    node.run("a")
+    expect(page).to_have_title(re.compile(r"\(1 to repair\)"))
+    node.config.write_text(node.config.read_text().replace("a+b/c=", "another"))
+    node.signal(signal.SIGHUP)
+    expect(page.get_by_role("dialog")).to_contain_text("You are signed out")
+    expect(page).to_have_title("cronstable")
+    expect(page.locator("#node")).to_be_empty()
 
 
 def test_a_stranger_sees_the_state_and_why_the_rest_is_missing(daemons: Any, open_page: Any) -> None:
@@ -36,7 +47,8 @@ def test_a_stranger_sees_the_state_and_why_the_rest_is_missing(daemons: Any, ope
 
     page.route(lambda url: not match_path("events").match(url), send_foreign_host)
     page.goto(node.url)
-    expect(page.locator("#banners")).to_contain_text("add the name to web.publicUrl")
+    expect(page.locator("#banners")).to_contain_text("The name 'games.example' is not allowed")
+    expect(page.locator("#access")).to_be_hidden()  # The node has no token to sign in with.
     expect(page.locator('[data-job="bad"]')).to_contain_text("exit 3")
     for address, text in {
         "incidents": "hidden without a token",

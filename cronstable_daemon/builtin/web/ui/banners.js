@@ -9,9 +9,7 @@ export function updateBanners(list, model) {
   const wanted = collectBanners(model);
   for (const banner of [...list.children]) if (!wanted.has(banner.dataset.key)) banner.remove();
   [...wanted].forEach(([key, { tone = "bad", icon = "warn", body }], index) => {
-    // On a phone, a long text is cut until it has the focus.
-    const tabindex = ["contact", "reload"].includes(key) ? null : "0";
-    const content = h("article", { class: "content", tabindex }, body);
+    const content = h("article", { class: "content" }, body);
     let banner = [...list.children].find((element) => element.dataset.key === key);
     if (!banner) {
       banner = h("div", { role: "alert", data: { key } }, renderIcon(icon), content);
@@ -26,8 +24,8 @@ function collectBanners(model) {
   const { summary, contact, rights } = model;
   const banners = new Map();
   if (contact.isDenied) banners.set("contact", { body: renderDenial(model) });
-  if (model.isSignedOut) return banners; // what the page knows of the nodes is out of date
-  if (!contact.ok) banners.set("contact", { icon: "failed", body: renderLostContact(model) });
+  else if (!contact.ok && !model.locked) banners.set("contact", { icon: "failed", body: renderLostContact(model) });
+  if (model.locked || !contact.ok) return banners; // what the page knows of the nodes is out of date
   for (const { reason, severity, message } of summary?.troubles ?? []) {
     if (severity === "note") continue; // the Cluster view has it
     const beginsWithNode = model.members.some(({ node }) => message.startsWith(node)); // a name keeps its case

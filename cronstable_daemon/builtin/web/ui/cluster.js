@@ -9,7 +9,6 @@ import {
   renderHint,
   renderIcon,
   renderMessage,
-  renderScrollRegion,
   renderTable,
   updateTree,
 } from "./dom.js";
@@ -20,7 +19,7 @@ const PEER_STATUSES = {
   self: ["ok", "good", "this node"],
   agreed: ["ok", "good", "agrees"],
   syncing: ["waiting", "run", "is synchronizing"],
-  drifted: ["warn", "warn", "has a different job set"],
+  drifted: ["warn", "warn", "has other jobs than this node"],
   conflict: ["warn", "bad", "conflicts"],
   unreachable: ["failed", "bad", "cannot be reached"],
   untrusted: ["failed", "bad", "cannot be trusted"],
@@ -51,7 +50,7 @@ export function describeRole({ cluster, contact, isBalanced }) {
   if (cluster.error) return { text: "no cluster backend", tone: "bad", icon: "failed" };
   if (cluster.conflict) return { text: "conflict", tone: "bad", icon: "warn" };
   if (!cluster.elect_leader) return { text: "no election", tone: "dim", icon: "ok", usual: true };
-  if (!cluster.quorate) return { text: cluster.lease ? "no store" : "no quorum", tone: "bad", icon: "warn" };
+  if (!cluster.quorate) return describeRoleWithoutQuorum(cluster);
   if (cluster.distribution === "spread")
     return { text: "each job has its node", tone: "good", icon: "ok", usual: true };
   if (cluster.is_leader && cluster.conditions?.some(({ reason }) => reason === "blocked")) {
@@ -63,7 +62,15 @@ export function describeRole({ cluster, contact, isBalanced }) {
   if (cluster.is_leader && !isBalanced) return { text: "this node leads", tone: "good", icon: "star" };
   return cluster.leader
     ? { text: `${cluster.leader} leads`, tone: "run", icon: "star" }
-    : { text: "no leader", tone: "bad", icon: "warn" };
+    : { text: "nobody leads", tone: "bad", icon: "warn" };
+}
+
+function describeRoleWithoutQuorum({ lease, majority, distribution }) {
+  if (lease) return { text: "no store", tone: "bad", icon: "warn" };
+  if (!majority) return { text: "no quorum", tone: "bad", icon: "warn" };
+  if (!majority.length) return { text: "nobody leads", tone: "bad", icon: "warn" };
+  const text = distribution === "spread" ? "in the minority" : `in the minority, ${majority[0]} leads`;
+  return { text, tone: "warn", icon: "warn" };
 }
 
 export class ClusterView {
@@ -83,10 +90,10 @@ export class ClusterView {
 
   refresh(change) {
     const changes = ["address", "cluster", "members", "contact", "moved", "handover", "caller", "zone"];
-    const { cluster, members } = this.#model;
+    const { cluster } = this.#model;
     if (cluster && changes.includes(change)) {
       const cards = cluster.enabled ? renderClusterCards(this.#model) : [renderSingleNode()];
-      updateTree(this.view, [renderMembers(members, this.#model.isBalanced), ...cards.filter(Boolean)]);
+      updateTree(this.view, [renderMembers(this.#model), ...cards.filter(Boolean)]);
     }
     this.#fleet.refresh(change);
   }
@@ -186,12 +193,12 @@ function renderHistory({ transitions, handover, reasons }) {
 function renderEvents(title, events, renderEvent) {
   if (!events.length) return null;
   const items = events.slice(0, MAX_LISTED_EVENTS).map((event) => h("li", {}, renderEvent(event)));
-  const more = events.length > items.length && renderHint(`and at least ${events.length - items.length} earlier`);
+  const more = events.length > items.length && renderHint(`and at least ${events.length - items.length} more`);
   return h("div", {}, h("h3", {}, title), h("ol", { class: "transitions" }, items), more);
 }
 
 function renderPeers(peers) {
-  const table = renderScrollRegion("Peers", renderTable(PEER_COLUMNS, peers.map(renderPeer)));
+  const table = renderTable(PEER_COLUMNS, peers.map(renderPeer), { class: "plain stacked", "aria-label": "Peers" });
   return renderCard("Peers", "wide", peers.length ? table : renderHint("None."));
 }
 
@@ -209,15 +216,16 @@ function renderPeer(peer) {
 }
 
 /** Behind a load balancer, the members may have come from another node than the other cards. */
-function renderMembers(members, isBalanced) {
+function renderMembers({ members, isBalanced, cluster, contact }) {
   const renderRow = (member) => {
-    const [icon, tone] = MEMBER_STATUSES[member.status] ?? ["unknown", "dim"];
+    const status = contact.ok ? member.status : "unknown";
+    const [icon, tone] = MEMBER_STATUSES[status] ?? ["unknown", "dim"];
     return h(
       "tr",
       {},
       h("th", { scope: "row" }, member.node, member.self && !isBalanced ? renderDim(" (this node)") : null),
-      h("td", {}, h("span", { class: `chip ${tone}` }, renderIcon(icon), member.status)),
-      h("td", {}, describeMemberRole(member)),
+      h("td", {}, h("span", { class: `chip ${tone}` }, renderIcon(icon), status)),
+      h("td", {}, describeMemberRole(member, cluster)),
       h("td", {}, member.address ? renderNodeLink(member, member.address) : "–"),
       h("td", {}, member.version ?? "–"),
       h("td", {}, formatContact(member.last_contact)),
@@ -227,8 +235,9 @@ function renderMembers(members, isBalanced) {
   return renderCard("Members", "wide", renderTable(MEMBER_COLUMNS, members.map(renderRow), props));
 }
 
-function describeMemberRole({ role, status, drained, gives_way: givesWay, never_leads: neverLeads }) {
+function describeMemberRole({ node, role, status, drained, gives_way: givesWay, never_leads: neverLeads }, { majority }) {
   if (status !== "up") return role ?? "–";
+  if (majority?.length && !majority.includes(node)) return "in the minority";
   const words = [role, drained && "drained", givesWay && "gives way", neverLeads && "never leads"];
   return words.filter(Boolean).join(", ") || "–";
 }

@@ -7,6 +7,8 @@ import { VirtualList } from "./rows.js";
 import { renderChip } from "./table.js";
 
 const POLL_SECONDS = 5;
+/** The words for the statuses of a peer that answers. If the jobs differ, this node may be the one at fault. */
+const ANSWERING = { agreed: "agreed", syncing: "other jobs", drifted: "other jobs" };
 
 export class FleetTable {
   #api;
@@ -34,7 +36,7 @@ export class FleetTable {
   refresh(change) {
     if (change === "address") this.#wantsScroll = parseAddress().path === "#/fleet";
     if (!this.#fleet?.enabled || !this.view.isConnected) return;
-    if (change === "cluster") this.#drawHeader();
+    if (change === "cluster" || change === "members") this.#drawHeader();
     else if (change === "jobs" || change === "set" || change === "zone") this.rows.draw();
     // The cards above must be there first, because they move the table.
     if (this.#wantsScroll && this.#model.cluster) {
@@ -105,7 +107,7 @@ export class FleetTable {
 
   #drawHeader() {
     this.#fleet.nodes.forEach((node, index) => {
-      const leads = node.node_name && node.node_name === this.#model.cluster?.leader;
+      const leads = this.#model.members.some((member) => member.node === node.node_name && member.role === "leader");
       setChildren(this.head.children[index + 1], renderNodeHeading(node, leads));
     });
   }
@@ -128,12 +130,12 @@ export class FleetTable {
 }
 
 function isCurrent(node) {
-  return node.self || node.status === "agreed";
+  return node.self || Object.hasOwn(ANSWERING, node.status);
 }
 
 function renderNodeHeading(node, leads) {
   const age = node.as_of ? formatAge(node.as_of) : "never seen";
-  const status = node.self ? "this node" : `${node.status}, ${age}`;
+  const status = node.self ? "this node" : `${ANSWERING[node.status] ?? node.status}, ${age}`;
   return [
     h("b", {}, node.node_name ?? node.host, leads ? [" ", renderIcon("star"), renderHidden("leads")] : null),
     h("div", { class: isCurrent(node) ? "dim" : "error" }, status, node.truncated ? ", 512 jobs at most" : null),

@@ -1,6 +1,7 @@
 // Says whether a job is slow or late, and how urgent it is. Its state comes from the node.
 
 import { formatDuration, formatSpan, formatTime, getWord, now } from "./format.js";
+import { getRepairState } from "./incidents/progress.js";
 
 const JOB_STATES = { "not done": "to repair", unknown: "interrupted" };
 
@@ -26,6 +27,7 @@ export function hasRuns(job) {
 /** Return the series to repair whose log a job's page opens, or null if the page follows the latest run. */
 export function findOpenRepair(job) {
   if (job.health === "stuck") return null;
+  if (getRepairState(job) === "running") return null; // the latest run is that repair
   if (job.undone?.series.length) return job.undone.series[0];
   const isLatest = job.incident?.run_id && job.incident.finished_at === job.last_run?.finished_at;
   return isLatest || job.running_on ? null : (job.next_repair ?? null);
@@ -38,12 +40,13 @@ export function assess(job) {
   return { late: isLate ? limit : null, slow: getElapsed(job) >= (job.slow_after ?? Infinity) };
 }
 
-/** Return a job's place in the default order: incidents, running, late or blocked, waiting, and then the rest. */
+/** Return a job's place in the default order: incidents, no node, running, late or blocked, waiting, and the rest. */
 export function rank(job) {
-  if (job.incident || job.undone || job.health_note || job.state === "retrying") return 0;
-  if (job.state === "running") return job.slow || job.late ? 1 : 2;
-  if (job.late || job.state === "blocked") return 3;
-  return job.waiting ? 4 : 5;
+  if (job.incident || job.undone || job.state === "retrying") return 0;
+  if (job.health_note) return 1; // in an outage, most jobs have one
+  if (job.state === "running") return job.slow || job.late ? 2 : 3;
+  if (job.late || job.state === "blocked") return 4;
+  return job.waiting ? 5 : 6;
 }
 
 /** Return the seconds for which the job's oldest active run has been running, or 0. */

@@ -132,6 +132,12 @@ function decode(piece) {
 
 // -- header and banners --
 
+function drawNodeName() {
+  const { summary, isBalanced } = model;
+  setText(getElement("node"), summary && !isBalanced ? summary.node_name : "");
+  getElement("node").title = summary ? `cronstable ${summary.version}` : "";
+}
+
 /** Name the leader, or the trouble with it. Only the Cluster view names a role that is `usual` for its set-up. */
 function drawRole() {
   const { text, tone, icon, usual } = describeRole(model);
@@ -257,6 +263,8 @@ model.addEventListener("change", ({ detail: { change, payload } }) => {
     const refusal = describeRefusal();
     api.forgetToken();
     if (!asking) closeDialogs();
+    setChildren(getElement("toasts"));
+    setText(getElement("announcement"), "");
     if (refusal || !hasDeclinedSignIn) promptForToken(refusal);
   }
   if (change === "caller" && model.rights.caller) api.noteTokenWorks();
@@ -269,11 +277,8 @@ model.addEventListener("change", ({ detail: { change, payload } }) => {
     return;
   }
   if (change === "moved") setText(getElement("announcement"), payload);
-  if (model.summary) {
-    setText(getElement("node"), model.isBalanced ? "" : model.summary.node_name);
-    getElement("node").title = `cronstable ${model.summary.version}`;
-  }
   if (!model.isOpen || current === null) route();
+  drawNodeName();
   drawRole();
   drawViewLinks();
   drawBanners();

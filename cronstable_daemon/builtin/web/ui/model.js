@@ -56,7 +56,7 @@ export class Model extends EventTarget {
   cluster = null;
   rights = new Rights(); // replaced whenever the caller changes
   reasons = null; // explanations by reason code; null until loaded
-  handover = null; // occurrences started late or skipped during handovers, newest first; null until loaded
+  handover = null; // occurrences started late or skipped during handovers, missed ones first; null until loaded
   showsHandover = false; // true while a view shows them
   transitions = []; // changes of leadership and quorum since the page was opened, newest first
   contact = { ok: true, since: now(), streaming: false, reason: "", isDenied: false };
@@ -187,7 +187,10 @@ export class Model extends EventTarget {
 
   /** The jobs to repair, and those with a retry. A child whose work is all listed under an ancestor is left out. */
   get incidents() {
-    const isIncident = (job) => (job.incident && job.health !== "undone") || this.listUndone(job).length;
+    // A miss that is among the undone series is listed with them, which may be under an ancestor.
+    const isAmongUndone = (job) =>
+      job.health === "undone" || (job.health === "missed" && job.undone?.count === job.to_repair);
+    const isIncident = (job) => (job.incident && !isAmongUndone(job)) || this.listUndone(job).length;
     return this.listTagged().filter((job) => (job.to_repair || job.health === "retrying") && isIncident(job));
   }
 
@@ -414,7 +417,8 @@ export class Model extends EventTarget {
     const all = [...(this.handover ?? []), ...occurrences];
     const rows = new Map(all.map((row) => [JSON.stringify([row.job, row.scheduled_at, row.reason]), row]));
     const newestFirst = [...rows.values()].sort((a, b) => b.scheduled_at.localeCompare(a.scheduled_at));
-    this.handover = newestFirst.slice(0, MAX_HANDOVER_ROWS);
+    const { missed = [], other = [] } = Object.groupBy(newestFirst, (row) => (row.missed ? "missed" : "other"));
+    this.handover = [...missed, ...other].slice(0, MAX_HANDOVER_ROWS);
     this.#notify("handover");
     return true;
   }
@@ -455,7 +459,19 @@ export class Model extends EventTarget {
     if (this.#locked) return;
     this.#locked = true;
     this.#abortController?.abort();
+    this.#forget();
     this.#notify("locked");
+  }
+
+  /** Drop all that the token has fetched. */
+  #forget() {
+    this.jobs = new Map();
+    this.list = null;
+    this.members = [];
+    this.summary = null;
+    this.cluster = null;
+    this.handover = null;
+    this.transitions = [];
   }
 
   #notify(change, payload = null) {
@@ -472,8 +488,8 @@ async function repeat(delay, act, signal) {
 }
 
 /** Return a text that changes when the answer of GET /cluster shows another trouble. */
-function listFacts({ leader, quorate, conflict, error, conditions = [] }) {
-  return JSON.stringify([leader, quorate, conflict, Boolean(error), conditions.map(({ reason }) => reason)]);
+function listFacts({ leader, quorate, majority, conflict, error, conditions = [] }) {
+  return JSON.stringify([leader, quorate, majority, conflict, Boolean(error), conditions.map(({ reason }) => reason)]);
 }
 
 function parsePayload(data) {

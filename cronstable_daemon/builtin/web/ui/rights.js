@@ -15,7 +15,7 @@ export class Rights {
     /** Whether the node hides commands and output, and shows only the state. */
     this.seesOnlyState = has("state");
     /** Whether a token would give more rights. */
-    this.maySignIn = this.isAnonymous && caller.refusal?.code !== "no-tokens";
+    this.maySignIn = this.isAnonymous && !caller.noTokens && caller.refusal?.code !== "no-tokens";
     /** The name under which the node records the caller's actions. */
     this.name = caller?.user ? `${caller.user} via ${caller.label}` : caller?.label;
     /** The names and patterns to which the token is limited, as text, or null. */
@@ -26,6 +26,7 @@ export class Rights {
   get refusal() {
     if (this.caller === null) return "your permissions are still loading";
     if (this.maySignIn) return "sign in to run or repair jobs";
+    if (this.caller.refusal?.code === "foreign-host") return "open the node under its own name to run or repair jobs";
     if (this.isAnonymous) return "only a caller on the node's machine may run or repair jobs";
     return this.mayStart ? "your token may only start jobs" : "your token is read-only";
   }
