@@ -4,11 +4,10 @@ import dataclasses
 import functools
 import inspect
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AsyncExitStack, ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
-from unittest.mock import patch
 
 from cronstable.leadership import CasStore
 from cronstable.plugin.contract.lease_store import ClaimLog, LeaseStore, RebootMarks
@@ -86,25 +85,49 @@ def _record_harness(harness: Any, patches: ExitStack, handles: AsyncExitStack) -
     """Record the calls of a harness and its stores. They are patched, because a proxy would change their types."""
     stores: dict[int, object] = {}
 
-    def replace(target: object, name: str, wrap: Callable[[Any], object]) -> None:
-        # An object with slots cannot be patched, and goes unrecorded.
-        with suppress(AttributeError, TypeError):
-            if inspect.ismethod(method := getattr(target, name)):
-                patches.enter_context(patch.object(target, name, wrap(method)))
-
     def open_store(original: Callable[..., object], *args: object, **kwargs: object) -> object:
         store = original(*args, **kwargs)
         if id(store) not in stores:
             stores[id(store)] = store
             if isinstance(store, CasStore):
                 handles.push_async_callback(store.aclose)
-            for name in STORE_CALLS:
-                replace(store, name, functools.partial(record_calls, f"store{len(stores)}.{name}"))
+            record_methods(store, f"store{len(stores)}", STORE_CALLS)
         return store
 
-    replace(harness, "store", lambda original: functools.partial(open_store, original))
-    for name in HARNESS_CALLS:
-        replace(harness, name, functools.partial(record_calls, f"harness.{name}"))
+    def record_methods(target: object, label: str, names: Iterable[str]) -> None:
+        recorded = {name: record_calls(f"{label}.{name}", method) for name, method in find_methods(target, names)}
+        patches.enter_context(replace_methods(target, recorded))
+
+    for name, method in find_methods(harness, ["store"]):
+        patches.enter_context(replace_methods(harness, {name: functools.partial(open_store, method)}))
+    record_methods(harness, "harness", HARNESS_CALLS)
+
+
+def find_methods(target: object, names: Iterable[str]) -> Iterator[tuple[str, Callable[..., Any]]]:
+    """Yield the name and the bound method for each of ``names`` that ``target`` has."""
+    for name in names:
+        if inspect.ismethod(method := getattr(target, name, None)):
+            yield name, method
+
+
+@contextmanager
+def replace_methods(target: object, replacements: Mapping[str, object]) -> Iterator[None]:
+    """Replace methods of one object. An object with slots stays as it is.
+
+    ``mock.patch`` would take a third of a suite's time, because each test has several handles with many methods.
+    """
+    attributes = getattr(target, "__dict__", None)
+    if not isinstance(attributes, dict):
+        yield
+        return
+    before = {name: attributes[name] for name in replacements if name in attributes}
+    attributes.update(replacements)
+    try:
+        yield
+    finally:
+        for name in replacements:
+            attributes.pop(name, None)
+        attributes.update(before)
 
 
 def record_calls(name: str, method: Callable[..., Any]) -> Callable[..., Any]:

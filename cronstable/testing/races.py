@@ -88,12 +88,13 @@ class _Pause:
         self._packages, self._used, self._seconds, self._visits = packages, used, seconds, visits
         self._places: Counter[Hashable] = Counter()
         self._blocking_calls = 0
-        self._has_ended = threading.Event()
+        self._end_for_a_thread, self._end_for_a_task = threading.Event(), anyio.Event()
         self.has_begun = False
         self.has_seen_a_thread = False
 
     def end(self) -> None:
-        self._has_ended.set()
+        self._end_for_a_thread.set()
+        self._end_for_a_task.set()
 
     def _begins_at(self, place: Hashable) -> bool:
         if self.has_begun:
@@ -118,7 +119,7 @@ class _Pause:
             if event == "line":
                 self.has_seen_a_thread = True
                 if self._begins_at((number, frame.f_code, frame.f_lineno)):
-                    self._has_ended.wait(self._seconds)
+                    self._end_for_a_thread.wait(self._seconds)
             return trace
 
         def traced(*args: P.args, **kwargs: P.kwargs) -> T:
@@ -161,7 +162,7 @@ class _Pause:
 
     async def _wait_for_the_end(self) -> None:
         with anyio.move_on_after(self._seconds):
-            await until(self._has_ended.is_set, within=60, every=0.001)
+            await self._end_for_a_task.wait()
 
 
 def _make_pausable[**P, T](call: Callable[P, T]) -> Callable[P, T]:

@@ -12,10 +12,9 @@ import stat
 import threading
 import warnings
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from multiprocessing.connection import Connection, Pipe
 from typing import Any, Final
-from unittest.mock import patch
 
 import anyio
 
@@ -24,7 +23,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.lease import Held, Holder, Seen, StoreUnavailable
 from cronstable.plugin.contract.state_store import Topology
 from cronstable.testing.clock import VirtualLoop
-from cronstable.testing.history import STORE_CALLS, record_calls, record_event
+from cronstable.testing.history import STORE_CALLS, record_calls, record_event, replace_methods
 
 PROBE: Final = "test/probe"
 PROBE_TIMEOUT: Seconds = 5.0
@@ -67,7 +66,7 @@ async def _probe(rival: Any, witness: Any, is_state_store: bool) -> bool:
             return list(await rival.read(PROBE)) == list(await witness.read(PROBE))
         if isinstance(rival, CasStore):
             await rival.swap(PROBE, None, b"1", {})
-            return await rival.get([PROBE]) == await witness.get([PROBE])
+            return dict(await rival.get([PROBE])) == dict(await witness.get([PROBE]))
         answer = await rival.acquire(Holder("probe", "0" * 12), 15.0, nonce="probe")
         if isinstance(answer, Held):
             seen = await witness.observe()
@@ -100,14 +99,10 @@ def _forward_to_a_child(store: object) -> Iterator[None]:
             raise error
         return result
 
+    names = [name for name in STORE_CALLS - {"aclose"} if inspect.iscoroutinefunction(getattr(store, name, None))]
+    forwarded = {name: record_calls(f"rival.{name}", functools.partial(forward, name)) for name in names}
     try:
-        with ours, ExitStack() as patches:
-            for name in STORE_CALLS - {"aclose"}:
-                # An object with slots cannot be patched. Its calls run here.
-                with suppress(AttributeError):
-                    if inspect.iscoroutinefunction(getattr(store, name)):
-                        recorded = record_calls(f"rival.{name}", functools.partial(forward, name))
-                        patches.enter_context(patch.object(store, name, recorded))
+        with ours, replace_methods(store, forwarded):
             yield
     finally:
         os.kill(child, signal.SIGKILL)

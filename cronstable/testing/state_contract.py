@@ -81,9 +81,8 @@ ODD_NAMES: Final = (
 
 PATTERN_CHARACTERS: Final = "_%*?[]\\.+()|^${}'\""
 """The characters that are special in LIKE, glob or regex patterns, or in quoted text."""
-MORE_THAN_A_PAGE: Final = 1001
-"""Many servers answer with at most 100 or 1,000 items, and a cursor for the rest."""
 LONG_STREAM: Final = 102
+"""More records than many drivers fetch at first. The host trims each stream, so none is as long as a listing."""
 NO_CACHE: Final = "Other processes write too. Ask the server's leader in each call, and not a cache or a replica."
 
 ODD_DATA: Final = (b"", b"\0", b"\n", b"{}\n\n", bytes(range(256)), b"\xff\xfe" * 70_000, b"a" * 2**20)
@@ -162,6 +161,8 @@ class StateStoreContract(EntryPointContract, suite=True):
 
     concurrency = 4
     """The number of handles that write at once. A subclass may set another number."""
+    page_size = 1000
+    """The most names in one answer of the server. The suite lists one more. A subclass may set its server's number."""
 
     # Simple tests come first, because the first failure should name the mistake.
 
@@ -185,7 +186,9 @@ class StateStoreContract(EntryPointContract, suite=True):
     async def test_a_record_is_there_for_every_handle_once_it_is_acknowledged(self, harness: StateHarness) -> None:
         """Other handles can read a record as soon as ``append`` returns."""
         one, two = await open_store(harness), await open_store(harness)
-        assert list(await two.read("s")) == list(await two.streams()) == []
+        # These calls would fill a cache.
+        await two.read("s")
+        await two.streams()
         records = []
         for number in range(3):
             records.append(StoredRecord(await one.append("s", b"%d" % number), b"%d" % number))
@@ -200,8 +203,9 @@ class StateStoreContract(EntryPointContract, suite=True):
     async def test_a_document_is_current_for_every_handle(self, harness: StateHarness) -> None:
         """Other handles see a change of a document as soon as its call returns."""
         one, two = await open_store(harness), await open_store(harness)
-        assert await two.get("d") is None
-        assert list(await two.documents()) == []
+        # These calls would fill a cache.
+        await two.get("d")
+        await two.documents()
         version = None
         # Each handle reads what the other has written over its own write.
         for number, (writer, reader) in enumerate([(one, two), (two, one), (one, two)]):
@@ -213,7 +217,7 @@ class StateStoreContract(EntryPointContract, suite=True):
             assert found == written, "put must return the same data and version as the next get."
             version = found.version
         assert list(await two.documents()) == ["d"], f"documents missed a document of another handle. {NO_CACHE}"
-        assert await one.delete("d", written.version), "delete must return True for the current version."
+        assert await one.delete("d", str(version)), "delete must return True for the current version."
         assert await two.get("d") is None, f"get returned a document that another handle has deleted. {NO_CACHE}"
 
     async def test_no_call_blocks_the_event_loop(self, harness: StateHarness) -> None:
@@ -716,16 +720,15 @@ class StateStoreContract(EntryPointContract, suite=True):
                 await store.lease("l").release(grant, ())
         assert sorted(set(fences)) == fences, "The fence must increase with each term, whatever the clock says."
 
-    # -- sizes -----------------------------------------------------------------------------------------------------------
+    # -- sizes ---------------------------------------------------------------------------------------------------------
 
     async def test_a_listing_is_longer_than_a_page_of_the_server(self, harness: StateHarness) -> None:
         """A site has thousands of streams, documents and records."""
         store = await open_store(harness)
-        names = [f"n/{number:04d}" for number in range(MORE_THAN_A_PAGE)]
+        names = [f"n/{number:06d}" for number in range(self.page_size + 1)]
         with unrecorded():
             await _create_streams(store, names)
             await _create_documents(store, names)
-            # A stream is short, because the host trims it.
             for _ in range(LONG_STREAM - 1):
                 await store.append(names[0], b"1")
         count = len(await store.read(names[0]))

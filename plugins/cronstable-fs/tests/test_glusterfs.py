@@ -519,6 +519,8 @@ class HungThreads:
 class TestStateOfThreeHosts(StateStoreContract, BatchContract):
     """The whole contract of a state store, each handle on another host."""
 
+    page_size = 100  # A directory has no pages.
+
     @pytest.fixture
     def harness(self, places: list[Path]) -> GlusterHarness:
         return GlusterHarness(places)

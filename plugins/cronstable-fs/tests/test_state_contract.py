@@ -130,6 +130,7 @@ class LeaseHarness:
 
 class TestFilesystemState(StateStoreContract):
     backend_name = "filesystem"
+    page_size = 100  # A directory has no pages.
 
     @pytest.fixture
     def harness(self, tmp_path: Path) -> Harness:
@@ -137,12 +138,16 @@ class TestFilesystemState(StateStoreContract):
 
 
 class TestSharedFilesystemState(StateStoreContract, BatchContract):
+    page_size = 100  # A directory has no pages.
+
     @pytest.fixture
     def harness(self, tmp_path: Path) -> Harness:
         return Harness(tmp_path, Topology.SHARED)
 
 
 class TestFilesystemStateWithoutHardLinks(StateStoreContract):
+    page_size = 100  # A directory has no pages.
+
     @pytest.fixture
     def harness(self, tmp_path: Path) -> Harness:
         harness = Harness(tmp_path)

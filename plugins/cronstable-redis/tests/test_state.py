@@ -50,6 +50,7 @@ async def make_state(namespace):
 
 class TestState(StateStoreContract, BatchContract):
     backend_name = "redis"
+    page_size = 100  # The real page is longer than the default, and has its own test.
 
     @pytest.fixture
     async def harness(self, server, make_state, namespace):
