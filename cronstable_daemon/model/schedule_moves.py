@@ -151,10 +151,12 @@ class Move(Struct, frozen=True):
 
     def _check_period(self, name: str, first: date, end: date) -> UnevenPeriod | None:
         old, new = self.old, self.job.schedule
+        is_day = (end - first).days == 1
+        if not (is_day or self.has_new_dates) and _has_several(old, first, end):
+            return None  # Counting would say the same, and is most of the work for thousands of daily jobs.
         old_passed, dropped = _count_around(old, first, end, self.now)
         new_passed, coming = _count_around(new, first, end, self.now)
         is_once = max(old_passed + dropped, new_passed + coming) == 1
-        is_day = (end - first).days == 1
         # A job with `onlyOn: [first, payday]` has two runs a month, and either can move.
         has_moved_date = self.has_new_dates and old_passed + dropped == new_passed + coming
         if not (is_once or has_moved_date or (is_day and self.needs_each)):
@@ -301,6 +303,14 @@ def _list_periods(today: date) -> Iterator[tuple[str, date, date]]:
 
 def _find_next_month(first: date) -> date:
     return (first + timedelta(31)).replace(day=1)
+
+
+def _has_several(schedule: Schedule, first: date, end: date) -> bool:
+    """Return True if a period has more than one occurrence."""
+    if (one := schedule.next_after(_find_midnight(schedule, first) - 1)) is None:
+        return False
+    another = schedule.next_after(one)
+    return another is not None and another < _find_midnight(schedule, end)
 
 
 def _count_around(schedule: Schedule, first: date, end: date, now: EpochSeconds) -> tuple[int, int]:

@@ -227,7 +227,7 @@ def _list_warnings(baseline: _Baseline, config: Config, difference: Difference) 
     needs_entries = difference.removed or difference.changed or at_boot or redated
     entries = node.get_rows(JobJson, "/jobs") if node is not None and needs_entries else []
     losses = [*_list_losses(difference, entries), *_list_renamed_waits(renamed, entries)]
-    losses += _list_repeated(at_boot, renamed, _list_elected(baseline.config, entries))
+    losses += _list_repeated(set(at_boot), renamed, _list_elected(baseline.config, entries))
     if node is not None:
         losses += _list_left_behind(node, difference)
     losses += _list_unreported(difference.added, config.jobs)
@@ -267,16 +267,17 @@ def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator
     for old, new in successors.moved.items():
         effect = f"{new} reads its own name and has another schedule or zone, so it gets no pause or history from it"
         yield f"{old}: {effect}; if both are one job, rename it first, and move it in a later edit"
+    removed, ended = set(difference.removed), set(successors.ended)
     for entry in entries:
         name = str(entry.get("name"))
         retry = entry.get("retry")
-        if isinstance(retry, dict) and (name in difference.removed or _ends_retry(edited.get(name), retry["attempt"])):
+        if isinstance(retry, dict) and (name in removed or _ends_retry(edited.get(name), retry["attempt"])):
             yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"
         condition = "unless it counts as renamed, " if name in successors.possible else ""
-        if name in successors.ended and entry.get("last_run"):
+        if name in ended and entry.get("last_run"):
             yield f"{name}: {condition}the edit hides its history from all commands but `audit`"
         is_held = "onlyIfLastSucceeded" in entry.get("health_note", "")
-        if is_held and (name in successors.ended or name in successors.reused):
+        if is_held and (name in ended or name in successors.reused):
             effect = "onlyIfLastSucceeded holds it, but not another job that gets its work"
             yield f"{name}: {condition}{effect}; repair it first"
 
