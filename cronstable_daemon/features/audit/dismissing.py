@@ -74,10 +74,8 @@ class Dismissing:
                 self._recorder.add_row(make_row(series, found.node, by, command.reason, self._clock.now().wall))
             warnings += await self._settle(command, children)
         job = self._loaded.jobs.get(command.job)
-        if job is not None:
-            health = self._judge(job, found.node)
-            if health.note and health.name != "blocked":  # That note is about the nodes, and not about a hold.
-                warnings.append(f"the job stays {health.note}")
+        if job is not None and (note := self._judge(job, found.node).note):
+            warnings.append(f"the job stays {note}")
         return Done(dismissed=found.series, blocked=children, message="; ".join(warnings) or None)
 
     async def find_undone(self, command: DismissOccurrences) -> UndoneWork | NoSuchJob | Refused:
