@@ -201,10 +201,11 @@ def test_rerun_all_waits_for_a_repair_that_is_under_way(tmp_path_factory, free_p
 
 def test_a_chain_under_repair_runs_and_waits(tmp_path_factory, free_ports, tmp_path, open_page):
     night = (datetime.now(ZoneInfo("Etc/GMT+8")) - timedelta(hours=12)).replace(second=0, microsecond=0)
+    hold = f"while kill -0 $PPID && ! test -e {tmp_path}/end; do sleep 0.1; done"
     timing = {"schedule": f"{night:%M %H} * * *", "timezone": "Etc/GMT+8"}
     jobs = [
         {"name": "extract", "command": f"test -e {tmp_path}/mended", "onMissed": "run-all"},
-        {"name": "transform", "command": f"until test -e {tmp_path}/end; do sleep 0.1; done", "after": "extract"},
+        {"name": "transform", "command": hold, "after": "extract"},
         {"name": "load", "after": "transform"},
     ]
     with running_daemons(tmp_path_factory, free_ports) as start:

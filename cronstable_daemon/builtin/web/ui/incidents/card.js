@@ -34,10 +34,11 @@ function nameActivity({ job, cause, progress }) {
   return job.retry ? "retrying" : null;
 }
 
-/** Say when an incident has happened, and how often. */
-export function describeTimes({ job, last, since, count, series }) {
+/** Say when an incident has happened, and how often. `isShared` says it for each job of a group. */
+export function describeTimes({ job, last, since, count, series }, { isShared = false } = {}) {
   const renderOwn = (at) => renderDue(at, job.timezone);
-  if (series.length) return count === "1" ? renderOwn(since) : [`${count} to repair since `, renderOwn(since)];
+  const owed = isShared ? `${count} to repair for each job, since ` : `${count} to repair since `;
+  if (series.length) return count === "1" ? renderOwn(since) : [owed, renderOwn(since)];
   if (job.to_repair > 1 && job.nodes) return [`${job.to_repair} nodes to repair, since `, renderTime(since)];
   if (last.skipped_count > 1) return [`${last.skipped_count} times since `, renderTime(since)];
   if (count === "1") return last.scheduled_at ? renderOwn(last.scheduled_at) : renderTime(since);

@@ -105,7 +105,7 @@ export class IncidentList {
     const [names, { cause, progress }, error] = [listNames(members), members[0], findSharedError(members)];
     const group = this.#groups.get(key) ?? h("li", { class: `${progress ? "run" : "bad"} group` }, h("header"), h("ol"));
     const look = { class: "primary", data: { key: JSON.stringify(names) } };
-    const time = haveOneTime(members) && renderDim(describeTimes(members[0]));
+    const time = haveOneTime(members) && renderDim(describeTimes(members[0], { isShared: true }));
     const addNewcomers = () => {
       this.#offered.delete(key);
       this.#drawCards();
