@@ -83,6 +83,9 @@ def test_select_all_covers_the_matching_jobs_that_are_off_screen(busy, open_page
     expect(page.locator("#toasts")).to_contain_text("Paused 41 jobs")
     assert list_paused() == FAILING
     page.locator("#search").fill("bad-4")
+    expect(bar).to_contain_text("41 jobs selected (not in this list: bad-0, bad-1 and 37 more)")
+    bar.get_by_role("button", name="Clear").click()
+    page.get_by_role("button", name="Select all").click()
     bar.get_by_role("button", name="Resume").click()
     expect(page.locator("#toasts")).to_contain_text("Resumed 2 jobs")
     assert list_paused() == FAILING - {"bad-4", "bad-40"}

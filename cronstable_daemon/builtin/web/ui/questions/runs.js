@@ -186,7 +186,8 @@ function createChoice(content) {
 
 function createRunChoice(job, { run_id: id, node, started_at: start }) {
   const end = renderDim(" (has ended)");
-  const content = ["Run ", h("code", {}, id), job.runs_source && ` on ${node}`, ", started ", renderTime(start), end];
+  const where = job.runs_source && ` on ${node}`;
+  const content = ["Run ", h("code", {}, id), where, end, h("br"), renderDim("started ", renderTime(start))];
   return { ...createChoice(content), id, end };
 }
 
