@@ -49,11 +49,12 @@ def visit_sign_in(page):
     yield "sign-in"
     page.get_by_label("Token for").fill("sesame")
     page.keyboard.press("Enter")
-    page.get_by_label("Select halted").check()
     expect(page.locator(".causes code").filter(has_text="disk full")).to_be_visible()
     # axe finds any control too small that happens to have scrolled half under the tabs.
     page.evaluate("scrollTo(0, 0)")
     yield "jobs"
+    page.get_by_label("Select halted").check()
+    yield "selection"
 
 
 def visit_dialogs(page):
@@ -109,6 +110,8 @@ def test_axe_finds_nothing(site, open_page, page_errors, mock_response, scheme, 
             expect(page.locator("text=Loading… >> visible=true")).to_have_count(0)
             # Only the panel differs between the tabs, and checking the whole page takes longer.
             part = "#panel" if visit is visit_tabs and place != "tab Log" else None
+            if place == "selection":
+                part = ".selection"  # The bar floats over the list, so it may half cover a button of any row.
             for problem in page.evaluate(VIOLATIONS, part):
                 problems.setdefault(problem, []).append(place)
     assert not problems, "\n".join(f"{places}: {problem}" for problem, places in problems.items())
