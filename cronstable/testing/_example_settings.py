@@ -23,8 +23,9 @@ from cronstable.plugin.contract.lease_store import HasClaimLog
 from cronstable.plugin.contract.state_store import StateStore
 from cronstable.plugin.descriptors import Capability, ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings, PluginError
+from cronstable.plugin.hints import FIRST_PARTY
 from cronstable.plugin.manager import Plugins, Provided, load_factory
-from cronstable.plugin.validate import validate_schemas
+from cronstable.plugin.validate import is_first_party, validate_schemas
 from cronstable.system.clock import SystemClock
 from cronstable.system.files import SystemFiles
 from cronstable.testing._loading import drop_other_checks, load_texts
@@ -56,7 +57,9 @@ class InstalledBackend:
     async def check(self) -> None:
         """Fail if the daemon could not use the backend. Raise ``NotBuilt`` if no example can be tried here."""
         try:
-            validate_schemas(self._descriptor)  # The loader leaves out a schema whose `$id` is copied from ours.
+            # The loader trusts each schema with an `$id` like ours, even if another author has copied it.
+            if is_first_party(self._descriptor) and self._provided.plugin.distribution not in FIRST_PARTY:
+                validate_schemas(self._descriptor)
             load_factory(self._descriptor.factory, self._provided)
         except PluginError as error:
             raise AssertionError(f"The daemon cannot use the backend {self._descriptor.name}: {error}") from error

@@ -26,7 +26,7 @@ SHORT_TTLS: Final = (1.0, 0.5, 0.25, 0.1, 0.01)
 
 async def write_with_ttls(store: CasStore, ttls: Iterable[Seconds]) -> dict[str, bytes]:
     """Write keys while the store believes in each of ``ttls``, and return them. Do not use the handle afterwards."""
-    written = {}
+    written: dict[str, bytes] = {}
     for ttl in ttls:
         store.timing = copy(store.timing)
         object.__setattr__(store.timing, "ttl", ttl)  # The constructor would refuse it.

@@ -86,7 +86,7 @@ class KeyGroup:
                         left = generation
                     if await self.write(store, generation + 1):
                         return left
-                await anyio.sleep(store.timing.poll)
+                await SystemClock().sleep(store.timing.poll)
         raise AssertionError(
             f"{event} left the key locked for over {store.timing.ttl:g} s, the ttl. "
             f"If a leader dies in a swap, no node can lead for that long. {LOCK_TIMEOUT_REMEDY}"

@@ -11,9 +11,17 @@ from cronstable.model.lease import Appended, Fenced, Grant, Held, Seen, StoreUna
 from cronstable.plugin.contract.lease_store import ClaimLog, LeaseStore
 from cronstable.testing._clock_checks import AgingHarness, expect_unix_time, much_later, outside_utc
 from cronstable.testing.kit import AsyncContractKit
-from cronstable.testing.lease_contract import TTL, A, B, LeaseHarness, expect_held, observe_held, take_lease
+from cronstable.testing.lease_contract import (
+    TTL,
+    A,
+    B,
+    LeaseHarness,
+    expect_held,
+    observe_held,
+    open_rival_unless_cas,
+    take_lease,
+)
 from cronstable.testing.races import NO_PROCESS_LOCK, Races
-from cronstable.testing.rival import open_rival
 
 RECORD = b'{"n":"nonce of a record"}'
 OTHER = b'{"n":"another nonce"}'
@@ -132,7 +140,7 @@ class ClaimLogContract(AsyncContractKit, suite=True):
     async def test_appends_in_two_threads_never_both_win(self, harness: LeaseHarness) -> None:
         """An append checks its number and writes the record in one atomic step."""
         problem = f"Two records won the same number. {NO_PROCESS_LOCK}"
-        async with open_rival(harness.store) as rival:
+        async with open_rival_unless_cas(harness) as rival:
             _, log, grant = await self.leading(harness)
             clone = log_of(rival)
             for _ in (races := Races(log)):

@@ -9,13 +9,14 @@ Each test runs on a new, empty lease and on the real event loop.
 """
 
 import itertools
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import replace
 from typing import Protocol, runtime_checkable
 
 import anyio
 import pytest
 
+from cronstable.leadership import CasStore
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.plugin.contract.lease_store import LeaseStore, SupportsClose
@@ -84,6 +85,12 @@ async def expect_no_expiry(holder: LeaseStore, rival: LeaseStore) -> None:
         problem = "the store ended a lease by its own clock, so a step of that clock elects a second leader"
         assert not isinstance(await rival.observe(), Vacant), problem
         assert not isinstance(await rival.acquire(B, TTL, nonce="n2"), Held), problem
+
+
+def open_rival_unless_cas(harness: LeaseHarness) -> AbstractAsyncContextManager[LeaseStore]:
+    """Save the cost of a process for a ``CasStore``. The races of its ``swap`` have a rival in another process."""
+    store = harness.store()
+    return nullcontext(store) if isinstance(store, CasStore) else open_rival(harness.store)
 
 
 async def take_lease(store: LeaseStore, ttl: Seconds, nonce: str) -> Grant:
@@ -362,7 +369,7 @@ class LeaseStoreContract(KeyContract, SwapContract, EventLoopContract, EntryPoin
     async def test_acquisitions_in_two_threads_never_both_win(self, harness: LeaseHarness) -> None:
         """An acquisition checks and writes the lease in one atomic step."""
         one = harness.store()
-        async with open_rival(harness.store) as two:
+        async with open_rival_unless_cas(harness) as two:
             for turn in (races := Races(one)):
                 answers = await races.run(
                     one.acquire(A, self.ttl, nonce=f"a{turn}"), two.acquire(B, self.ttl, nonce=f"b{turn}")

@@ -5,7 +5,6 @@ import socket
 import socketserver
 import threading
 from contextlib import suppress
-from itertools import takewhile
 
 import anyio
 import pytest
@@ -102,12 +101,16 @@ def proxy(lag):
     class Handler(socketserver.StreamRequestHandler):
         def handle(self):
             with suppress(OSError):
-                lines = list(takewhile(lambda line: line != b"\n", self.rfile))
-                if lines and not lines[-1].endswith(b"\n"):
-                    lines.pop()
+                lines = []
+                for line in self.rfile:
+                    if line == b"\n":
+                        break
+                    if line.endswith(b"\n"):
+                        lines.append(line)
+                else:
                     threading.Event().wait(lag)
-                for line in lines:
-                    self.wfile.write(b"%r\n" % (database.transact(*ast.literal_eval(line.decode())),))
+                answers = [database.transact(*ast.literal_eval(line.decode())) for line in lines]
+                self.wfile.write(b"".join(b"%r\n" % (answer,) for answer in answers))
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
@@ -156,7 +159,7 @@ def test_a_bug_is_caught_on_a_socket(bug, check, why, proxy):
         run_on_a_socket(PLANTED_CAS_BUGS[bug], find_check(SwapContract, check), proxy)
 
 
-@pytest.mark.parametrize("lag", [0, 0.2])
+@pytest.mark.parametrize("lag", [0, 0.5])
 def test_a_pipeline_without_a_transaction_is_caught(proxy):
     with pytest.raises(AssertionError, match="A cut connection left half a swap"):
         run_on_a_socket(TransactionStore, find_check(SwapContract, "cut_connection"), proxy, pipelines=True)
