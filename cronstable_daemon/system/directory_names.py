@@ -8,7 +8,7 @@ import fcntl
 import hashlib
 import os
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -50,15 +50,16 @@ class DirectoryNames:
         if wanted == self._taken:
             return None
         descriptor = os.open(nearest, os.O_RDONLY | os.O_DIRECTORY)
-        offsets = _map_offsets(path.relative_to(nearest), names)
+        below = path.relative_to(nearest)
         try:
-            for offset in offsets:
+            for name in names:
+                offset = _to_offset(below / name)
                 fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, offset, 1, 0))
         finally:
             # The old locks go only now. A process that waits for a name would otherwise get it in between.
             self.release()
             self._descriptors.append(descriptor)
-        shared = _find_locked(descriptor, offsets) or _find_in(parents, path, names)
+        shared = _find_locked(descriptor, below, names) or _find_in(parents, path, names)
         if shared is None:
             self._taken = wanted
         return shared
@@ -98,8 +99,8 @@ def has_taken_names(directory: Path) -> bool:
     return False
 
 
-def _map_offsets(below: Path, names: Sequence[str]) -> dict[int, str]:
-    return {int.from_bytes(hashlib.sha256(bytes(below / name)).digest()[:7]): name for name in names}
+def _to_offset(name: Path) -> int:
+    return int.from_bytes(hashlib.sha256(bytes(name)).digest()[:7])
 
 
 def _has_other_lock(descriptor: int, offset: int, length: int = 1) -> bool:
@@ -108,9 +109,10 @@ def _has_other_lock(descriptor: int, offset: int, length: int = 1) -> bool:
     return bool(_FLOCK.unpack(answer)[0] != fcntl.F_UNLCK)
 
 
-def _find_locked(descriptor: int, offsets: Mapping[int, str]) -> str | None:
-    for offset, name in offsets.items():
-        if _has_other_lock(descriptor, offset):
+def _find_locked(descriptor: int, below: Path, names: Sequence[str]) -> str | None:
+    """Hash only the names up to the first locked one, because a standby asks ten times a second."""
+    for name in names:
+        if _has_other_lock(descriptor, _to_offset(below / name)):
             return name
     return None
 
@@ -122,7 +124,7 @@ def _find_in(places: Sequence[Path], path: Path, names: Sequence[str]) -> str | 
         except PermissionError:
             continue
         try:
-            if name := _find_locked(descriptor, _map_offsets(path.relative_to(place), names)):
+            if name := _find_locked(descriptor, path.relative_to(place), names):
                 return name
         finally:
             os.close(descriptor)
