@@ -1,4 +1,4 @@
-"""Prints the node's CPU time for commands, routes and an outage on a site with many jobs, on PostgreSQL."""
+"""Prints the node's CPU time for commands, routes and an outage on a site with many jobs."""
 
 import argparse
 import json
@@ -16,7 +16,7 @@ from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-from harness import Daemon, create_directory, find_free_ports, sleep_until, wait_for
+from harness import Daemon, create_directory, find_free_ports, list_windows, sleep_until, wait_for
 from setups import Server
 
 TIMEOUT = 300
@@ -196,9 +196,65 @@ def measure_outage(program: str, count: int) -> None:
             node.measure(f"`GET {path}`", partial(node.request, path))
 
 
+def write_folder(folder: Path, count: int, port: int, *, hour: int, prefix: str = "job") -> Path:
+    """Write a hundred files of daily jobs, and eleven maintenance windows, of which one is always open."""
+    folder.mkdir()
+    today = {"name": "now", "schedule": time.strftime("0 %H * * *", time.gmtime()), "for": "2h", "jobs": ["*0"]}
+    site = {"web": {"listen": [f"http://127.0.0.1:{port}"]}, "maintenance": [today, *list_windows(10)]}
+    (folder / "site.yaml").write_text(json.dumps(site))
+    for team in range(100):
+        jobs = [
+            {"name": f"{prefix}{i}", "command": f"true {i}", "schedule": f"{i % 60} {(hour + i % 7) % 24} * * *"}
+            for i in range(team, count, 100)
+        ]
+        (folder / f"team{team}.yaml").write_text(json.dumps({"jobs": jobs}, indent=1))
+    return folder
+
+
+def measure_client(program: str, title: str, *words: str | Path) -> None:
+    """Print the CPU time of a command's own process."""
+    before = os.times()
+    if subprocess.run([program, *words], capture_output=True, check=False).returncode not in (0, 3):
+        sys.exit(f"{title} has failed")
+    after = os.times()
+    print_row(title, after.children_user + after.children_system - before.children_user - before.children_system)
+
+
+def measure_deployment(program: str, count: int) -> None:
+    """Compare two releases of the files, ask what is due, and let a standby take over. The store is the default one."""
+    port, new_port = find_free_ports(2)
+    hour = time.gmtime().tm_hour + 3
+    with create_directory() as directory:
+        old = write_folder(directory / "old", count, port, hour=hour)
+        moved = write_folder(directory / "moved", count, new_port, hour=hour + 1)
+        renamed = write_folder(directory / "renamed", count, port, hour=hour, prefix="task")
+        small = write_folder(directory / "small", 1, port, hour=hour, prefix="task")
+        measure_client(program, "`--validate-config`, the command itself", "-v", "-c", old)
+        measure_client(program, "`next -c`, the command itself", "next", "-c", old, "--until", "1d")
+        for title, new in {"equal": old, "all moved": moved, "all renamed": renamed}.items():
+            measure_client(program, f"`diff OLD NEW`, {title}, the command itself", "diff", old, new)
+        with run_node(program, old, port, directory) as node:
+            print_row("a start", node.wait_until_idle())
+            for words in ("next", "next --until 1d"):
+                node.measure_command(*words.split())
+            for path in ("/schedule/next?count=1000", "/schedule/pressure", "/summary", "/jobs", "/definitions"):
+                node.measure(f"`GET {path}`", partial(node.request, path))
+            url = node.environ["CRONSTABLE_URL"]
+            measure_client(program, "`diff NEW`, all removed, the command itself", "diff", small, "--url", url)
+            with run_node(program, moved, new_port, directory) as standby:
+                before = standby.daemon.read_cpu_seconds()
+                time.sleep(3)
+                print_row("a second of standing by", (standby.daemon.read_cpu_seconds() - before) / 3)
+                before = standby.daemon.read_cpu_seconds()
+                node.daemon.process.terminate()
+                wait_for(lambda: standby.daemon.get("/jobs/job0", TIMEOUT), "takeover", TIMEOUT)
+                print_row("the takeover, until the first answer", standby.daemon.read_cpu_seconds() - before)
+                print_row("the takeover, until the node is idle", standby.wait_until_idle() - before)
+
+
 def main() -> None:
     """Print the table."""
-    parts = {"pauses": measure_pauses, "outage": measure_outage}
+    parts = {"pauses": measure_pauses, "outage": measure_outage, "deployment": measure_deployment}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("part", choices=parts)
     parser.add_argument("jobs", type=int)
