@@ -90,7 +90,7 @@ def test_hostile_data_of_peers_is_shown_and_does_nothing(node: Any, open_page: A
     cell = {"index": 0, "standing": "not_done", "scheduled_at": LAST["finished_at"], "cause": HOSTILE, "text": HOSTILE}
     mock_response(page, "audit", {"problems": [HOSTILE], "jobs": [{"name": "a", "node": HOSTILE, "cells": [cell]}]})
     page.goto(f"{node.url}#/cluster")
-    expect(page.get_by_role("region", name="Peers")).to_contain_text(HOSTILE)
+    expect(page.get_by_role("table", name="Peers")).to_contain_text(HOSTILE)
     expect(page.locator(".banner")).to_contain_text(f"A peer has {HOSTILE}")
     expect(page.get_by_role("table", name="Jobs by nodes")).to_contain_text(HOSTILE)
     page.get_by_role("link", name="Timeline").click()
@@ -375,10 +375,10 @@ def test_nothing_overflows_at_phone_width(node: Any, open_page: Any, mock_respon
         assert page.evaluate(TOO_TALL) == [], view
     page.goto(f"{node.url}#/jobs")
     expect(page.locator('[data-job="bad"]').get_by_role("button", name="Run bad")).to_be_in_viewport()
-    for part in (".mark", "h1", "#theme", "[data-view=schedule]"):
+    for part in (".mark", "h1", "#lead", "#theme", "[data-view=schedule]"):
         expect(page.locator(part)).to_be_in_viewport(ratio=1)
     assert page.locator("h1").bounding_box()["width"] > 50
-    assert page.locator("#main").bounding_box()["y"] < 90
+    assert page.locator("#main").bounding_box()["y"] < 110  # The leader's name takes a second line.
 
 
 def test_reduced_motion_disables_animations(node: Any, open_page: Any) -> None:

@@ -36,7 +36,7 @@ export class FleetTable {
   refresh(change) {
     if (change === "address") this.#wantsScroll = parseAddress().path === "#/fleet";
     if (!this.#fleet?.enabled || !this.view.isConnected) return;
-    if (change === "cluster" || change === "members") this.#drawHeader();
+    if (change === "cluster") this.#drawHeader();
     else if (change === "jobs" || change === "set" || change === "zone") this.rows.draw();
     // The cards above must be there first, because they move the table.
     if (this.#wantsScroll && this.#model.cluster) {
@@ -107,7 +107,7 @@ export class FleetTable {
 
   #drawHeader() {
     this.#fleet.nodes.forEach((node, index) => {
-      const leads = this.#model.members.some((member) => member.node === node.node_name && member.role === "leader");
+      const leads = node.node_name && node.node_name === findLeader(this.#model.cluster);
       setChildren(this.head.children[index + 1], renderNodeHeading(node, leads));
     });
   }
@@ -127,6 +127,12 @@ export class FleetTable {
       if (!cell.isEqualNode(old)) old.replaceWith(cell);
     });
   }
+}
+
+/** Return the leader's name, which a node in the minority knows from its peers. */
+function findLeader(cluster) {
+  if (!cluster || cluster.distribution === "spread") return null;
+  return cluster.leader ?? cluster.majority?.[0];
 }
 
 function isCurrent(node) {
