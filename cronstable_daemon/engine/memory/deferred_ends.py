@@ -10,14 +10,17 @@ from msgspec import Struct
 from cronstable.model.clock import Clock, Seconds
 
 MAX_DELAY: Final[Seconds] = 0.5
-"""The longest time for which the end of a run is deferred."""
+"""The longest time for which the end of a run is deferred, unless it ``may_wait_long``."""
+LONG_DELAY: Final[Seconds] = 2.0
+MAX_JOBS: Final = 1000
+"""The most jobs whose ends wait. Their runs stay in the run list, which has a limit."""
 TICK: Final[Seconds] = 0.05
 
 
 class _WaitingEnds(Struct):
-    """The queued callbacks of one job. ``since`` is the boot time at which the first was queued."""
+    """The queued callbacks of one job. ``until`` is the boot time by which they must have run."""
 
-    since: float
+    until: float
     callbacks: list[Callable[[], None]]
 
 
@@ -31,12 +34,14 @@ class DeferredEnds:
         self._queued: anyio.Event | None = None
         self._released: anyio.Event | None = None
 
-    def submit(self, job: str, work: Callable[[], None]) -> None:
-        """Call ``work`` now. After ``defer``, call it at the last ``release``, but within ``MAX_DELAY``."""
+    def submit(self, job: str, work: Callable[[], None], *, may_wait_long: bool = False) -> None:
+        """Call ``work`` now. After ``defer``, call it at the last ``release``, but within its delay."""
         if not self._callers:
             work()
             return
-        waiting = self._waiting.setdefault(job, _WaitingEnds(self._clock.now().boot, []))
+        until = self._clock.now().boot + (LONG_DELAY if may_wait_long else MAX_DELAY)
+        waiting = self._waiting.setdefault(job, _WaitingEnds(until, []))
+        waiting.until = min(waiting.until, until)
         waiting.callbacks.append(work)
         if self._queued is not None:
             self._queued.set()
@@ -91,9 +96,9 @@ class DeferredEnds:
                 self._flush_overdue()
 
     def _flush_overdue(self) -> None:
-        """Run the callbacks that cannot wait for another tick."""
-        while self._waiting:
-            job, oldest = next(iter(self._waiting.items()))
-            if self._clock.now().boot + TICK <= oldest.since + MAX_DELAY:
-                return
+        """Run the callbacks that cannot wait for another tick, and the oldest beyond ``MAX_JOBS``."""
+        next_tick = self._clock.now().boot + TICK
+        for job in [job for job, waiting in self._waiting.items() if waiting.until < next_tick]:
             self.flush(job)
+        while len(self._waiting) > MAX_JOBS:
+            self.flush(next(iter(self._waiting)))

@@ -218,7 +218,16 @@ class Launcher:
             record = self._make_error_record(active, error)
         finally:
             # This calls `_end_launch` at once, or after a burst of starts.
-            self._active.ends.submit(active.job.name, partial(self._end_launch, launch, key, record, refusal))
+            end = partial(self._end_launch, launch, key, record, refusal)
+            self._active.ends.submit(active.job.name, end, may_wait_long=self._may_wait_long(active.job, record))
+
+    def _may_wait_long(self, job: Job, record: RunRecord | None) -> bool:
+        """Return True for a success that no other job waits for, and that a kill would not make run again."""
+        if record is None or record.outcome is not Outcome.SUCCESS:
+            return False
+        rules = self._loaded.config.rules
+        is_awaited = job.name in rules.parents or job.name in rules.by_job
+        return not (is_awaited or job.options.rerun_unfinished)
 
     async def _execute(self, launch: _Launch) -> RunRecord:
         """Wait for the run's turn, execute the run, and return its record. Raise ``Denied`` if it may not start."""

@@ -141,3 +141,17 @@ async def test_a_store_that_hangs_delays_a_burst_only_once(keys, delay):
         await site.wait_until(2)
         assert len(site.starts) == COUNT
         assert site.starts[-1].when - DUE == pytest.approx(delay, abs=0.001)
+
+
+@virtual
+async def test_a_slow_burst_postpones_only_the_ends_of_plain_successes():
+    jobs = make_jobs(onMissed="run-once")
+    jobs[1] |= {"onUnfinishedClaim": "rerun"}
+    async with SlowSite(*jobs, reserve=None).running() as site:
+        site.failing, site.write_time = {"job2"}, MAX_WAIT - 0.01
+        node = await site.start()
+        await site.wait_until(0.55)
+        assert len(site.starts) < COUNT
+        assert [name for name in NAMES if node.get_rows(name)] == ["job1", "job2"]
+        await site.wait_until(1)
+        assert all(node.get_rows(name) for name in NAMES)

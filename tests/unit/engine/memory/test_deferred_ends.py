@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from cronstable.testing.clock import VirtualClock, run_virtual
-from cronstable_daemon.engine.memory.deferred_ends import MAX_DELAY, DeferredEnds
+from cronstable_daemon.engine.memory.deferred_ends import LONG_DELAY, MAX_DELAY, MAX_JOBS, DeferredEnds
 
 
 def test_a_flush_runs_callbacks_in_order_and_stops_deferring() -> None:
@@ -69,3 +69,24 @@ def test_a_hold_that_never_ends_delays_nothing_past_the_limit():
     delays = run_virtual(main)
     assert len(delays) == 40
     assert MAX_DELAY / 2 < max(delays) <= MAX_DELAY
+
+
+def test_only_so_many_ends_wait_long_and_none_holds_back_an_urgent_one():
+    async def main():
+        clock, done = VirtualClock.of_loop(), {}
+        deferred = DeferredEnds(clock)
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(deferred.run)
+            await clock.sleep(1)
+            began = clock.now().boot
+            deferred.defer("a long burst")
+            for job in [*range(MAX_JOBS), "urgent"]:
+                note = lambda job=job: done.update({job: clock.now().boot - began})  # noqa: E731
+                deferred.submit(str(job), note, may_wait_long=job != "urgent")
+            await clock.sleep(2 * LONG_DELAY)
+            tasks.cancel_scope.cancel()
+        return done
+
+    done = run_virtual(main)
+    assert done[0] < MAX_DELAY / 2 < done["urgent"] <= MAX_DELAY
+    assert done[1] == done[MAX_JOBS - 1] == pytest.approx(LONG_DELAY, abs=0.06)
