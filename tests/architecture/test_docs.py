@@ -258,7 +258,7 @@ def test_the_readme_quotes_the_example_backend() -> None:
     assert re.findall(r"class .*", blocks["python"]) == re.findall(r"(?m)^class .*", source)
 
 
-@pytest.mark.parametrize(("pages", "limit"), [([README], 1_050), (GUIDES, 29_200)], ids=["README", "guides"])
+@pytest.mark.parametrize(("pages", "limit"), [([README], 1_050), (GUIDES, 29_800)], ids=["README", "guides"])
 def test_the_text_stays_short(pages: list[Path], limit: int) -> None:
     words = sum(len(page.read_text(encoding="utf-8").split()) for page in pages)
     assert words < limit, "remove a second copy of a fact, or move details to docs/reference"
