@@ -148,7 +148,7 @@ async def test_a_slow_burst_postpones_only_the_ends_of_plain_successes():
     jobs = make_jobs(onMissed="run-once")
     jobs[1] |= {"onUnfinishedClaim": "rerun"}
     async with SlowSite(*jobs, reserve=None).running() as site:
-        site.failing, site.write_time = {"job2"}, MAX_WAIT - 0.01
+        site.failing, site.write_time = {"job2"}, 0.095  # A batch takes two rounds of writes.
         node = await site.start()
         await site.wait_until(0.55)
         assert len(site.starts) < COUNT
