@@ -196,11 +196,11 @@ class Scheduler:
 
     async def _wait(self) -> None:
         with anyio.CancelScope() as self._sleep:
+            if await self._planner.plan_next(within=time_until_next_tick(MAX_SLEEP, self._clock.now())):
+                return
             now = self._clock.now()
             due = self._due.next_at
             longest = time_until_next_tick(MAX_SLEEP, now)
-            if await self._planner.plan_next(within=longest):
-                return
             await self._clock.sleep(longest if due is None else min(due - now.wall, longest))
 
     def _skip_missed(self, missed: Missed, now: Instant) -> None:
