@@ -95,9 +95,10 @@ class Scheduler:
                 self._busy = 0.0
                 for missed in batch.missed:
                     self._skip_missed(missed, now)
-                deferred = await self._start_rounds(batch.rounds)
-                if self._loaded.stopping:
-                    return
+                rounds = [deque(due) for due in batch.rounds]
+                deferred = await self._start_rounds(rounds)
+                if any(rounds):
+                    return  # The daemon is stopping.
                 self._due.through = int(now.wall)
                 if deferred:
                     # Use a separate task, so that a stale election does not delay jobs that need no leader.
@@ -109,18 +110,17 @@ class Scheduler:
         self._follow_clock(self._clock.now())
         await self._stop_recorder.finish()
 
-    async def _start_rounds(self, rounds: Sequence[Sequence[DueOccurrence]]) -> list[DueOccurrence]:
-        """Start the due occurrences. Return those that a stale view of the election has deferred."""
-        queues = [deque(due) for due in rounds]
+    async def _start_rounds(self, rounds: Sequence[deque[DueOccurrence]]) -> list[DueOccurrence]:
+        """Take and start the due occurrences. Return those that a stale view of the election has deferred."""
         deferred: list[DueOccurrence] = []
         try:
-            for due in queues:
+            for due in rounds:
                 deferred += await self._start_all(due)
         finally:
             # Only a stop leaves some. They then belong to the downtime of the next daemon.
-            for occurrence in chain(*queues):
+            for occurrence in chain(*rounds):
                 self._due.unmark(occurrence.job.name, occurrence.scheduled_at)
-            if queues:
+            if rounds:
                 self._planner.reset()
         return deferred
 
