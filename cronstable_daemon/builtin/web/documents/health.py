@@ -1,6 +1,7 @@
 """Describes the health of jobs and of this node."""
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import Final
 
 from cronstable.api import (
@@ -9,6 +10,7 @@ from cronstable.api import (
     HostSnapshot,
     Job,
     JobHealth,
+    Member,
     PeerStatus,
     Trigger,
     make_judge,
@@ -148,22 +150,14 @@ def _list_cluster_and_store_problems(snapshot: HostSnapshot) -> list[str]:
 
 
 def count_nodes(snapshot: HostSnapshot) -> SummaryExtrasJson:
-    """Return the field ``nodes`` of GET /summary, if this node hears of others.
-
-    A stopped node is missing only if ``notify.minNodes`` or the list of peers asks for it, or if no other can lead.
-    """
+    """Return the field ``nodes`` of GET /summary, if this node hears of others."""
     known = list_members(snapshot)
     members = [each for each in known if each.status != "stopped"]
     stopped = [each for each in known if each.status == "stopped"]
     is_alone = len(members) < 2 and not snapshot.cluster_configured
     if get_coverage(snapshot).source in ("local", "none") or is_alone:
         return {}
-    total = max(len(members), snapshot.min_nodes)
-    view = snapshot.cluster
-    if view is not None and view.lease is None:  # Only a backend without a lease has a list of peers.
-        total = max(total, view.cluster_size)
-    if snapshot.election_configured and all(each.drained or each.never_leads for each in members):
-        total = max(total, len(known))
+    total = _count_expected(snapshot, members, len(stopped))
     up = [each for each in members if each.status == "up"]
     silent = [each for each in members if name_status(each) == "silent"]
     drained = [each.name for each in up if each.drained]
@@ -181,3 +175,17 @@ def count_nodes(snapshot: HostSnapshot) -> SummaryExtrasJson:
     if never_leading := [each.name for each in up if each.never_leads]:
         nodes["never_leading"] = never_leading
     return {"nodes": nodes}
+
+
+def _count_expected(snapshot: HostSnapshot, members: Sequence[Member], stopped: int) -> int:
+    """Return how many nodes should be up. ``members`` are those that have not stopped.
+
+    A stopped node is missing only if ``notify.minNodes`` or the list of peers asks for it, or if no other can lead.
+    """
+    total = max(len(members), snapshot.min_nodes)
+    view = snapshot.cluster
+    if view is not None and view.lease is None:  # Only a backend without a lease has a list of peers.
+        total = max(total, view.cluster_size)
+    if snapshot.election_configured and all(each.drained or each.never_leads for each in members):
+        total = max(total, len(members) + stopped)
+    return total
