@@ -66,8 +66,9 @@ def test_status_warns_while_etcd_still_has_room(make_fleet, free_ports, tmp_path
         wait_until(lambda: invoke(status_command, node).count("of its quota of 16 MiB") == 2, 60, "both warnings")
         wait_until(lambda: "this node leads" in invoke(status_command, node), 30, "the election")
         assert "--auto-compaction-retention=1h" in invoke(status_command, node)
-        reasons = [row["reason"] for row in node.cluster()["conditions"]]
-        assert reasons == ["cluster-store-warning", "state-store-warning"]
+        # A node that has just begun to lead can still be reading the history, and says so too.
+        reasons = ["cluster-store-warning", "state-store-warning"]
+        wait_until(lambda: [row["reason"] for row in node.cluster()["conditions"]] == reasons, 30, "only these two")
 
 
 TICK_AND_LONG = """\
