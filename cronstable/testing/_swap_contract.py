@@ -31,7 +31,8 @@ ONE_TRANSACTION: Final = "Write `key` and all of `also` in one transaction of th
 ONE_SNAPSHOT: Final = "Read all keys of a `get` in one statement or transaction."
 
 LOCK_TIMEOUT_REMEDY: Final = (
-    "Send the swap as one statement, or let the server end an idle transaction or lock within a third of the ttl."
+    "Send the swap as one statement, or let the server end an idle transaction or lock within a third of the ttl. "
+    "Discard the connection of a call that has failed or was cancelled."
 )
 
 

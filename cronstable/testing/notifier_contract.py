@@ -93,6 +93,7 @@ async def _deliver(harness: NotifierHarness, sender: Sender, what: str, message:
     event = template_variables(message)["event"]
     assert sender.receiver.texts or event in harness._ignores, (
         f"send returned, but {what} has not reached the kit's receiver. Return only after the delivery. "
+        "Send a message that equals an earlier one too, because the host decides about repeats. "
         f"If the notifier leaves this event out on purpose, add {event!r} to the harness's `ignores`."
     )
     return "\n".join(sender.receiver.texts)
@@ -130,6 +131,9 @@ def _check_failure(harness: NotifierHarness, attempt: Attempt, mode: Mode | Stat
     if harness._has_statuses and is_temporary is not None:
         effect = "retries in vain" if is_retried else "does not retry"
         assert is_retried == is_temporary, f"{when} send raises {error!r:.200}, so the host {effect}. {remedy}"
+    if isinstance(mode, Status) and mode.retry_after and isinstance(error, NotDelivered):
+        # A notifier may wait longer than asked, but a second in milliseconds is more than that.
+        assert (error.after or 0) < 1000, f"{when} send asks to wait for {error.after} s. Pass `after` in seconds."
 
 
 def _check_secrets(sender: Sender, attempt: Attempt) -> None:

@@ -36,7 +36,9 @@ from cronstable.plugin.contract.state_store import (
 )
 from cronstable.testing import _state_races
 from cronstable.testing._clock_checks import expect_unix_time
+from cronstable.testing._cut_puts import cut_puts
 from cronstable.testing._entry_point import EntryPointContract
+from cronstable.testing._swap_contract import CutHarness
 from cronstable.testing.blocking import forbid_blocking
 from cronstable.testing.history import unrecorded
 from cronstable.testing.lease_contract import TTL, A, B, expect_held, expect_seen
@@ -90,7 +92,10 @@ ODD_DATA: Final = (b"", b"\0", b"\n", b"{}\n\n", bytes(range(256)), b"\xff\xfe" 
 
 
 class StateHarness(Protocol):
-    """Access to one state store for the contract tests. Only ``store`` may use the code under test."""
+    """Access to one state store for the contract tests. Only ``store`` may use the code under test.
+
+    For a real server, add ``cut_connection``, which is ``TcpProxy.cut``.
+    """
 
     def store(self) -> StateStore:
         """Return a new, unopened handle on the store, as a separate process would have.
@@ -741,3 +746,19 @@ class StateStoreContract(EntryPointContract, suite=True):
                     f"{method} returned {len(found)} names for {len(names)}. "
                     "Follow the server's cursor to the last page, drop repeated names, and sort the result."
                 )
+
+    # -- a real server, if the harness has `cut_connection` -----------------------------------------------------------
+
+    async def test_a_store_on_a_server_is_shared(self, harness: StateHarness) -> None:
+        """The nodes see each other's runs only in a shared store."""
+        if isinstance(harness, CutHarness):
+            info = await harness.store().open()
+            assert info.topology == Topology.SHARED, (
+                f"open returned the topology {info.topology}, so the nodes would ignore each other. "
+                "Return Topology.SHARED for a server that all nodes can reach."
+            )
+
+    async def test_a_put_on_a_cut_connection_gives_no_wrong_answer(self, harness: StateHarness) -> None:
+        """``once`` runs a job only if its ``put`` has won, so a wrong answer loses or repeats that run."""
+        if isinstance(harness, CutHarness):
+            await cut_puts(harness, lambda: open_store(harness))

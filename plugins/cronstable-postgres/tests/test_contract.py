@@ -109,7 +109,7 @@ class StateHarness:
         self._server = server
         self._settings = make_settings(proxy.port, namespace)
         self._clock = VirtualClock(time=time.monotonic)
-        self.outage = proxy.outage
+        self.outage, self.cut_connection = proxy.outage, proxy.cut
         self.stores = []
 
     def store(self):

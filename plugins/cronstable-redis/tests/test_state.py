@@ -72,6 +72,9 @@ class TestState(StateStoreContract, BatchContract):
             def outage(self):
                 return proxy.outage()
 
+            def cut_connection(self, after):
+                return proxy.cut(after)
+
         with TcpProxy(server.port) as proxy:
             yield Harness()
 

@@ -1,6 +1,7 @@
 """The kit catches each mistake in a copy of the example state store, and its first failure names the mistake."""
 
 import sys
+from contextlib import asynccontextmanager
 from pathlib import Path
 from types import ModuleType
 
@@ -248,6 +249,32 @@ def test_a_mistake_of_a_lease_is_named(check, changes, why, make_harness, long_p
     anyio.run(state.store().open)
     harness = CasHarness(lambda host: state.module.SqliteState(host, state.path).lease("l"))
     assert why in read_failure(LeaseStoreContract, check, harness)
+
+
+class CuttingHarness(Harness):
+    @asynccontextmanager
+    async def cut_connection(self, after):
+        self.module.IS_CUT = after == 0
+        yield lambda: after == 0
+
+
+PUT_IS_SENT_AGAIN = add_methods("""
+    single_put = put
+
+    async def put(self, *arguments):
+        if IS_CUT:
+            await self.single_put(*arguments)
+        return await self.single_put(*arguments)
+""")
+
+
+@pytest.mark.parametrize(
+    ("check", "changes", "why"),
+    [("cut_connection", PUT_IS_SENT_AGAIN, "retries of writes"), ("on_a_server", [], "Return Topology.SHARED")],
+    ids=["retry", "topology"],
+)
+def test_a_mistake_of_a_store_on_a_server_is_named(check, changes, why, memory_path, monkeypatch):
+    assert why in read_failure(StateStoreContract, check, CuttingHarness(changes, memory_path, monkeypatch))
 
 
 @pytest.mark.parametrize("changes", [CACHES_DOCUMENTS, CACHES_STREAMS])

@@ -90,6 +90,7 @@ FAULTS = [
     ("http_status", at_status("== 307", "return"), "redirects with 307, send returns"),
     ("http_status", at_status("== 500", "return"), "answers 500, send returns"),
     ("http_status", at_status("not in (403, 503)", "return"), "answers 500, send returns"),
+    ("http_status", at_status("== 429", "raise api.NotDelivered('busy', retry=True, after=1000)"), "in seconds"),
     ("http_status", at_status("== 429", "return"), "answers 429 with Retry-After, send returns"),
     ("http_status", at_status("== 401", "return"), "answers 401, send returns"),
     ("http_status", at_status("in range(400, 500)", "raise api.NotDelivered('no')"), "does not retry"),
