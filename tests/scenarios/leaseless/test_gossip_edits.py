@@ -248,6 +248,7 @@ async def test_the_checks_of_a_waiting_burst_grow_with_its_size(monkeypatch):
         a, b, _ = await world.start_all()
         await world.wait_until(-1)
         await a.reload(*jobs, ADDED)
+        await world.wait_until(-0.01)  # Before that, each node asks once for each job whether to plan it.
         checks, check = [], Gate.check_ownership
         monkeypatch.setattr(Gate, "check_ownership", lambda *args: checks.append(args) or check(*args))
         await world.wait_until(0.1)
