@@ -9,12 +9,10 @@
   handover_without_state: 1
   result_was_never_stored: 1
 11:
+  decided_without_the_log: 4
   due_during_handover: 1
-  prefer_leader_without_store: 2
   silent_when_judged: 1
   skipped_by_another_node: 5
-16:
-  admitted_in_time: 1
 20:
   prefer_leader_without_store: 3
 27:
@@ -22,9 +20,9 @@
   handover_without_state: 1
   one_is_unknown: 3
 31:
-  died_with_the_only_copy: 6
-  given_up_under_new_name: 2
-  skipped_after_unstored_start: 1
+  died_with_the_only_copy: 12
+  retry_died_with_its_node: 2
+  skipped_after_unstored_start: 5
 34:
   handover_without_state: 1
 35:
