@@ -8,6 +8,7 @@ import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain
 from types import MappingProxyType
 from typing import Final, Literal
 
@@ -517,9 +518,8 @@ class StateClient:
             # A directory syncs a file for each record, so one copy of them all is much quicker.
             await self._reserve.add(kind)
         saved = frozenset() if self._reserve is None else self._reserve.saved
-        left = [each for writes in self._queue.list_streams() for each in writes if each.kind is kind]
-        for write in left:
-            if write not in saved:
+        for write in list(chain.from_iterable(self._queue.list_streams())):
+            if write.kind is kind and write not in saved:
                 self._queue.hurry.set()
                 await write.over.wait()
 
