@@ -41,9 +41,23 @@ class ActiveRun(Struct, eq=False):
     usage: Resources | None = None
     _is_finished: bool = False
     _finished: anyio.Event | None = None
+    _started: anyio.Event | None = None
+
+    def set_started(self, live: LiveRun) -> None:
+        self.run = live
+        if self._started is not None:
+            self._started.set()
+
+    async def wait_started(self) -> None:
+        """Wait until the run has started, or has ended without a start."""
+        if self.run is None and not self._is_finished:
+            self._started = self._started or anyio.Event()
+            await self._started.wait()
 
     def set_finished(self) -> None:
         self._is_finished = True
+        if self._started is not None:
+            self._started.set()
         if self._finished is not None:
             self._finished.set()
 
@@ -92,7 +106,7 @@ class ActiveRuns:
 
     def set_started(self, active: ActiveRun, live: LiveRun) -> None:
         """Record that a run has a process, or is on the way to its engine."""
-        active.run = live
+        active.set_started(live)
         self._live_view = None
         self._observers.notify(RunObserver.on_started, active.job, live)
 

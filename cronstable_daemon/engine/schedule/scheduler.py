@@ -131,8 +131,8 @@ class Scheduler:
         since = self._clock.now().boot
         try:
             while due and not self._loaded.stopping:
-                for _ in range(min(len(due), LAUNCH_BATCH_SIZE)):
-                    occurrence = due.popleft()
+                batch = [due.popleft() for _ in range(min(len(due), LAUNCH_BATCH_SIZE))]
+                for occurrence in batch:
                     job, at = occurrence.job, occurrence.scheduled_at
                     # This comes before the gate, because a pause or a wait could leave the time to repair.
                     if in_cron and (skip := in_cron.get((job.name, at))):
@@ -142,9 +142,10 @@ class Scheduler:
                 self._deferred_ends.defer(self)
                 # The runs spawn in this turn of the event loop, and so before the hold ends.
                 await anyio.lowlevel.checkpoint()
-                self._saver.request()
                 if due:
-                    await self._saver.wait()
+                    await self._saver.save(occurrence.job for occurrence in batch)
+                else:
+                    self._saver.request()
                 before = since
                 since = self._clock.now().boot
                 self._busy += min(since - before, MAX_BUSY_STEP)

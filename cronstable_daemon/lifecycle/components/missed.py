@@ -57,7 +57,9 @@ def build_catch_up(parts: Components) -> None:
         recorder=parts.run_recorder,
         clock=parts.clock,
     )
-    parts.start_saver = StartSaver(checkpoints=parts.checkpoint_store, state=parts.state_client)
+    parts.start_saver = StartSaver(
+        active=parts.active_runs, checkpoints=parts.checkpoint_store, state=parts.state_client
+    )
     parts.last_leader = LastLeader(
         state=parts.state_client, history=parts.run_history, lists=parts.run_lists, clock=parts.clock
     )

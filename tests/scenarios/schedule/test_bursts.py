@@ -107,9 +107,11 @@ class SlowSite(Site):
 
 
 @pytest.mark.parametrize(("reserve", "write_time"), [(b"", 1.0), (None, 0.02)], ids=["directory", "server"])
+@pytest.mark.parametrize("lookup_time", [0.0, 0.01])
 @virtual
-async def test_a_kill_repeats_no_start_of_an_earlier_batch(reserve, write_time):
+async def test_a_kill_repeats_no_start_of_an_earlier_batch(reserve, write_time, lookup_time):
     async with SlowSite(*make_jobs(onMissed="run-once"), reserve=reserve).running() as site:
+        site.prepare = lookup_time
         site.write_time, site.event_at, site.on_start = write_time, 3 * LAUNCH_BATCH_SIZE, Machine.kill
         await site.start()
         await site.wait_until(5)
