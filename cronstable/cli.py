@@ -29,9 +29,9 @@ def main() -> int:
 
 
 def _choose_import_mode(arguments: list[str]) -> None:
-    """Let a query import only the modules that it calls, which halves its CPU time. ``cli/loading.py`` may end that.
+    """Make the imports of a query lazy, which halves its CPU time. ``cli/loading.py`` ends that before plugins load.
 
-    All else imports at once, whatever ``PYTHON_LAZY_IMPORTS`` says: a daemon must need no first import in an emergency.
+    Other commands ignore ``PYTHON_LAZY_IMPORTS``, because a daemon must need no first import in an emergency.
     """
     sys.set_lazy_imports("normal")
     if is_query(arguments):

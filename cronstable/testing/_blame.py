@@ -51,7 +51,8 @@ def check_blame(plugin: WatchedPlugin, files: _Files) -> None:
 
 def _list_additions(files: _Files) -> Iterator[tuple[str, _Files, _Files]]:
     """Yield the description of further jobs, the files with them, and the files with only them."""
-    empty = _change_jobs({name: text for name, text in files.items() if _is_yaml(name)}, lambda jobs, _: [])
+    yaml_files = {name: text for name, text in files.items() if _is_yaml(name)}
+    empty = _change_jobs(yaml_files, lambda jobs, _: [])
     for what, job in _OTHER_JOBS.items():
         add = partial(_surround, job)
         yield what, _change_jobs(files, add), _change_jobs(empty, add)

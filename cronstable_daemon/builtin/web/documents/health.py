@@ -186,6 +186,7 @@ def _count_expected(snapshot: HostSnapshot, members: Sequence[Member], stopped: 
     view = snapshot.cluster
     if view is not None and view.lease is None:  # Only a backend without a lease has a list of peers.
         total = max(total, view.cluster_size)
-    if snapshot.election_configured and all(each.drained or each.never_leads for each in members):
+    none_can_lead = all(each.drained or each.never_leads for each in members)
+    if snapshot.election_configured and none_can_lead:
         total = max(total, len(members) + stopped)
     return total
