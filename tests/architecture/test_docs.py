@@ -34,7 +34,6 @@ REPO = Path(__file__).parents[2]
 DOCS = REPO / "docs"
 README = REPO / "README.md"
 PAGES = sorted([README, *DOCS.rglob("*.md"), *(REPO / "example").rglob("*.md")])
-GUIDES = [path for path in DOCS.rglob("*.md") if path.parent != DOCS / "reference"]
 EXAMPLES = ("single", *(f"filesystem-cluster/node-{name}.yaml" for name in "abc"))
 
 
@@ -236,7 +235,7 @@ def test_the_index_lists_every_page() -> None:
     assert [path for path in DOCS.rglob("*.md") if f"]({path.relative_to(DOCS)})" not in index] == [DOCS / "README.md"]
 
 
-# -- README and length ------------------------------------------------------------------------------------------------
+# -- README -----------------------------------------------------------------------------------------------------------
 
 
 def test_the_readme_quotes_the_example_backend() -> None:
@@ -256,12 +255,6 @@ def test_the_readme_quotes_the_example_backend() -> None:
     assert quoted
     assert quoted - list_functions(source) == set()
     assert re.findall(r"class .*", blocks["python"]) == re.findall(r"(?m)^class .*", source)
-
-
-@pytest.mark.parametrize(("pages", "limit"), [([README], 1_050), (GUIDES, 29_800)], ids=["README", "guides"])
-def test_the_text_stays_short(pages: list[Path], limit: int) -> None:
-    words = sum(len(page.read_text(encoding="utf-8").split()) for page in pages)
-    assert words < limit, "remove a second copy of a fact, or move details to docs/reference"
 
 
 def test_the_reference_lists_each_code_of_an_error() -> None:

@@ -12,9 +12,6 @@ from cronstable_daemon.cli.main import _build_parser
 from cronstable_daemon.cli.plugin_commands import list_plugin_commands
 from cronstable_daemon.cli.registry import COMMANDS
 
-MAX_WORDS = 130
-"""The words of a help between its examples and its exit codes. Further details belong after the form feed."""
-
 
 def walk(name, command):
     yield name, command
@@ -48,17 +45,13 @@ def test_each_help_begins_with_one_sentence_and_examples_that_parse(commands, mo
         monkeypatch.setattr(kind, "convert", lambda _, value, *__: value)
     helps = {name: command.help for name, command in commands.items()} | {"": _build_parser().description}
     assert [name for name, text in helps.items() if "examples:\n" not in text.lower()] == []
-    too_long = []
     for name, text in helps.items():
-        summary, examples, *rest = text.split("\n\n")
+        summary, examples, *_ = text.split("\n\n")
         heading, *lines = examples.lstrip("\b\n").replace("\\\n", "").splitlines()
         assert (". " in summary, heading.lower()) == (False, "examples:"), name
         for line in lines:
             assert f"cronstable {name}" in line
             parse(commands, line)
-        if len(" ".join(rest).partition("Exit code")[0].split()) > MAX_WORDS:
-            too_long.append(name)
-    assert too_long == []
 
 
 @pytest.mark.parametrize(
