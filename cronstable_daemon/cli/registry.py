@@ -53,7 +53,7 @@ COMMANDS: Final = {
     "actions": Subcommand(Task.SEE, "list who has done what, when and why", "remote.history.actions:actions_command"),
     "run": Subcommand(Task.WORK, "start a job now, or run a past occurrence again", "remote.run:run_command"),
     "rerun": Subcommand(
-        Task.WORK, "repeat a failed occurrence and the jobs that follow it", "remote.repair.rerun:rerun_command"
+        Task.WORK, "run a failed occurrence again, and the jobs after it", "remote.repair.rerun:rerun_command"
     ),
     "backfill": Subcommand(
         Task.WORK, "run the occurrences of a range that have not succeeded", "remote.repair.backfill:backfill_command"

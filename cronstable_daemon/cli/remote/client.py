@@ -309,7 +309,7 @@ class NodeClient:
             return NodeError(f"{text}: a proxy or another server has refused the request")
         if status in _PROXY_FAILURES:
             return ConnectionLost(f"{text}: a proxy gets no answer from the node")
-        return NodeError(f"{text} without a JSON object: is this the API of a cronstable 2?")
+        return NodeError(f"{text} without a JSON object: is this the API of cronstable 3?")
 
     def _explain_failure(self, error: Exception, timeout: Seconds | None) -> ConnectionLost:
         if isinstance(error, TimeoutError):

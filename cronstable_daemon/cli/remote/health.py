@@ -55,7 +55,7 @@ def health_command(node: NodeClient, live: bool, strict: bool, wait: Seconds, as
             raise NodeError(f"the node is not ready: {cause}") from error
         raise
     if answer.get("status") != healthy:
-        raise NodeError(f"{node.label} does not report {healthy!r}: is this the API of a cronstable 2?")
+        raise NodeError(f"{node.label} does not report {healthy!r}: is this the API of cronstable 3?")
     problems = answer.get("problems")
     text = f"ready, but {sanitize('; '.join(map(str, problems)))}" if isinstance(problems, list) else ""
     if as_json:

@@ -295,11 +295,11 @@ def check_not_due(facts: JobFacts, found: FoundRecords, moment: TimeArgument) ->
 
 def _require_rows[A: Answer](rows: list[A] | None, key: str, needed: Sequence[str]) -> list[A]:
     if not isinstance(rows, list):
-        raise NodeError(f"the answer has no {key}: is this the API of a cronstable 2?")
+        raise NodeError(f"the answer has no {key}: is this the API of cronstable 3?")
     fields = set(needed)
     matches = [row for row in to_rows(rows) if row.keys() >= fields]
     if len(matches) < len(rows):
-        raise NodeError(f"some {key} lack {', '.join(needed)}: is this the API of a cronstable 2?")
+        raise NodeError(f"some {key} lack {', '.join(needed)}: is this the API of cronstable 3?")
     return matches
 
 

@@ -405,7 +405,7 @@ def test_a_request_that_is_too_long_names_the_limit(served: FakeNode) -> None:
     [
         ((404, b'{"error": "there is no job \'backup\'"}'), "there is no job 'backup'"),
         ((503, b"{}"), "status 503"),
-        ((200, b"hello"), "answers 200 without a JSON object: is this the API of a cronstable 2?"),
+        ((200, b"hello"), "answers 200 without a JSON object: is this the API of cronstable 3?"),
         ((404, b"[]"), "answers 404 without a JSON object"),
         ((200, b'{"decisions": 1}'), "the answer has no decisions"),
         ((200, b'{"decisions": [{}]}'), "some decisions lack node"),

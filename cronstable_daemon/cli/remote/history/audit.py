@@ -111,7 +111,7 @@ def audit_command(
         # A job's report in a chat has only the last lines, and stderr may take half of them.
         lines = _add_summary(lines, account, room=CHAT_LINES // 2 if caller else SCREEN_LINES)
     if not all(isinstance(count, int) for count in counts):
-        raise NodeError(f"{node.label} has sent no account: is this the API of a cronstable 2?")
+        raise NodeError(f"{node.label} has sent no account: is this the API of cronstable 3?")
     _warn_of_unmatched(node, account, without)
     code = _choose_exit_code(account, allow_short_history=allow_short_history)
     if digest:

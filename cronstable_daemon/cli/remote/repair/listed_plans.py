@@ -19,7 +19,7 @@ def fetch_plan[P: (RepairPlanJson, ConfirmPlanJson)](node: NodeClient, kind: typ
     """Return a plan, or raise ``NodeError``."""
     plan = fetch_period(node, kind, path, query)
     if not plan.keys() >= {*PlanJson.__required_keys__, "queues"}:
-        raise NodeError(f"{node.label} has sent no plan: is this the API of a cronstable 2?")
+        raise NodeError(f"{node.label} has sent no plan: is this the API of cronstable 3?")
     return plan
 
 

@@ -93,7 +93,7 @@ def rerun_command(
     cronstable rerun backup --node node-b
 
     Exit code: 0 on success, 1 if a request fails or nothing can be rerun, 2 for wrong usage. With --wait, it is also 1
-    if one of the repeated jobs has still not succeeded, unless a parent's success rules it out. With --to-repair, it
+    if one of these jobs has still not succeeded, unless a parent's success rules it out. With --to-repair, it
     is 1 if anything is still to repair at the end, and 3 if the list is empty but incomplete.
     """
     options = RerunOptions(None if when is None else parse_moment(when), ran_on, **flags)

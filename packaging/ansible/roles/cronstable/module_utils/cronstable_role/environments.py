@@ -26,7 +26,8 @@ def locate(bundle: str, python: str) -> Path:
     """Return the place of a bundle's environment. A new Python needs a new one."""
     probe = "import sys; assert sys.version_info >= (3, 15); print(sys.implementation.cache_tag)"
     if not shutil.which(python) or (done := call(python, "-c", probe)).returncode:
-        raise Failure(f"{python} is not Python 3.15 or newer; install that, and name it in cronstable_python")
+        remedy = "install that as in docs/reference/packages.md, and name it in cronstable_python"
+        raise Failure(f"{python} is not Python 3.15 or newer; {remedy}")
     return VERSIONS / f"{bundle}-{done.stdout.strip()}"
 
 
