@@ -11,7 +11,7 @@ PLUGIN_PROJECTS := $(sort $(wildcard plugins/*/pyproject.toml))
 PLUGIN_DIRS := $(PLUGIN_PROJECTS:/pyproject.toml=)
 SOURCES := cronstable cronstable_daemon $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
-CHECK_PYTHON = $(PYTHON) $(IS_NEW_ENOUGH) || { echo "Python 3.15 or newer is needed: install it, or name it with PYTHON=..." >&2; exit 1; }
+CHECK_PYTHON = $(PYTHON) $(IS_NEW_ENOUGH) || { echo "Python 3.15 or newer is needed: install it as in docs/reference/packages.md, or name it with PYTHON=..." >&2; exit 1; }
 PIP := $(BIN)/python -m pip
 # Most installed modules are never imported, so pip does not compile them.
 PIP_INSTALL := install --quiet --disable-pip-version-check --no-compile
@@ -68,7 +68,7 @@ ROLE := packaging/ansible/roles/cronstable
 
 $(ANSIBLE)/bin/ansible-lint: $(READY)
 	$(BIN)/python -m venv --without-pip $(ANSIBLE)
-	$(PIP) --python $(ANSIBLE) $(PIP_INSTALL) 'ansible-lint>=26.11,<26.12'
+	$(PIP) --python $(ANSIBLE) $(PIP_INSTALL) 'ansible-lint>=27.1,<27.2'
 	touch $@
 
 lint-ansible: $(ANSIBLE)/bin/ansible-lint ## run ansible-lint and mypy --strict on the Ansible role

@@ -1,3 +1,3 @@
 """cronstable: a cron daemon whose replicas agree on who runs each occurrence."""
 
-__version__ = "3.0.0"
+__version__ = "3.1.0"

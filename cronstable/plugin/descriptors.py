@@ -8,10 +8,10 @@ from typing import Any
 from cronstable.model.finding import Problem
 from cronstable.model.job import JobOptions, Json
 
-API_VERSION: tuple[int, int] = (3, 0)
+API_VERSION: tuple[int, int] = (3, 1)
 """The major and minor version of ``cronstable.api``.
 
-The public package index has an unrelated cronstable 1.x. A plugin's lower bound, as in ``cronstable>=3.0,<4``, keeps
+The public package index has an unrelated cronstable 1.x. A plugin's lower bound, as in ``cronstable>=3.1,<4``, keeps
 pip from choosing that package as its host.
 """
 

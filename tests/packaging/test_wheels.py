@@ -31,7 +31,7 @@ def test_all_distributions_share_one_version_and_name_no_licence(metadata: Mappi
 def test_a_plugin_pins_the_host_and_no_other_plugin(metadata: Mapping[str, Message]) -> None:
     for name, data in metadata.items():
         ours = [text.replace(" ", "") for text in data.get_all("Requires-Dist", []) if text.startswith("cronstable")]
-        assert ours == ([] if name == "cronstable" else ["cronstable<4,>=3.0"]), name
+        assert ours == ([] if name == "cronstable" else ["cronstable<4,>=3.1"]), name
 
 
 def test_no_extra_of_the_host_names_a_plugin(metadata: Mapping[str, Message]) -> None:

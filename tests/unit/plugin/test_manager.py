@@ -118,7 +118,7 @@ def test_a_factory_is_imported_only_when_it_is_asked_for(install) -> None:
         ("@hookimpl\ndef cronstable_services():\n    yield ServiceProvider()", "TypeError: "),
         (
             "@hookimpl\ndef cronstable_services():\n    yield ServiceProvider(name='a', factory='b:c', api=(4, 1))",
-            "service a: it was written for plugin API 4.1, this host supports 3.0",
+            "service a: it was written for plugin API 4.1, this host supports 3.1",
         ),
         (
             "@hookimpl\ndef cronstable_notifiers():\n"

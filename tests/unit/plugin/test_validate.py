@@ -81,7 +81,7 @@ def test_a_sound_descriptor_passes(descriptor: Descriptor) -> None:
 @pytest.mark.parametrize(
     ("descriptor", "said"),
     [
-        (backend(api=(1, 9)), "it was written for plugin API 1.9, this host supports 3.0; install a release"),
+        (backend(api=(1, 9)), "it was written for plugin API 1.9, this host supports 3.1; install a release"),
         (backend(api=(4, 0)), "it was written for plugin API 4.0"),
         (backend(api=2), "api is 2; it must be (major, minor)"),
         (backend(api=("2", "0")), "it must be (major, minor)"),
