@@ -89,7 +89,7 @@ _WINDOW: Final = mapping(
     ),
     tags=define(
         "array",
-        "It also covers the jobs with any of these tags.",
+        "The window also covers the jobs with any of these tags.",
         ["billing"],
         items={"type": "string", "minLength": 1},
         minItems=1,

@@ -44,7 +44,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
             "notify.minNodes": {
                 "type": "integer",
                 "minimum": 1,
-                "description": "How many nodes should be up. `status` and the event `node_count_low` tell of fewer.",
+                "description": "If fewer nodes are up, `status` and the event `node_count_low` report it.",
                 "examples": [3],
             },
         },

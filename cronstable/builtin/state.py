@@ -27,8 +27,8 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "type": "string",
                 "enum": ["degrade", "fail-closed"],
                 "description": (
-                    "What to do while the store is unavailable. Without it, a run is missed only if it cannot check "
-                    "its lock or hold in a shared store."
+                    "What to do while the store is unavailable. Without this key, a run is missed only if the daemon "
+                    "cannot check the job's lock, or whether the job is held, in a shared store."
                 ),
             },
             "state.gcGraceSeconds": {

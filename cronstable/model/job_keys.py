@@ -87,7 +87,11 @@ _exit_codes = partial(_define, "array", items={"type": "integer", "minimum": 0, 
 
 _FAILS_WHEN: Final = (
     ("producesStdout", "produces_stdout", "Fail if the run writes to stdout."),
-    ("producesStderr", "produces_stderr", "Fail if output was captured on stderr. Only a written `true` retries that."),
+    (
+        "producesStderr",
+        "produces_stderr",
+        "Fail if output was captured on stderr. Such a failure is retried only if you set this key to `true` yourself.",
+    ),
     ("nonzeroReturn", "nonzero_return", "Fail unless the exit code is 0, in `successExitCodes` or in `skipExitCodes`."),
     ("always", "always", "Fail whenever the command exits."),
 )
@@ -132,7 +136,8 @@ _IDENTITY: Final = (
         InId.SPECIAL,
         _define(
             "array",
-            "The calendars in whose days and times the job is not due. It adds to that of `defaults`; `[]` drops it.",
+            "The calendars in whose days and times the job is not due. They add to those of `defaults`; "
+            "`[]` means none.",
             ["bank"],
             items={"type": "string"},
             maxItems=MAX_ITEMS,
@@ -143,7 +148,7 @@ _IDENTITY: Final = (
         InId.SPECIAL,
         _define(
             "array",
-            "The job is due only in the days and times of one of these calendars. It replaces that of `defaults`.",
+            "The job is due only in the days and times of these calendars. The list replaces the one in `defaults`.",
             ["first"],
             items={"type": "string"},
             maxItems=MAX_ITEMS,
@@ -168,7 +173,7 @@ _IDENTITY: Final = (
         InId.NEVER,
         _define(
             "array",
-            "Labels by which the dashboard and `--tag` select jobs. They add to those of `defaults`; `[]` drops those.",
+            "Labels by which the dashboard and `--tag` select jobs. They add to those of `defaults`; `[]` means none.",
             ["billing", "nightly"],
             items=_TAG,
         ),
@@ -267,9 +272,9 @@ _BASICS: Final = (
         InId.UNLESS_DEFAULT,
         {
             "type": "boolean",
-            "description": "Pass the daemon's variables to the job. If false, it gets only the locale, and a fixed "
-            "`PATH`. Without this key, a job of another `user` gets those, `TZ`, and the variables that its command "
-            "names, except secrets.",
+            "description": "Pass the daemon's variables to the job. If false, the job gets only the locale and a fixed "
+            "`PATH`. Without this key, a job of another `user` gets the locale, that `PATH`, `TZ`, and the variables "
+            "that its command names, except secrets.",
         },
         default=True,
     ),
@@ -314,7 +319,7 @@ _OUTPUT: Final = (
         {
             "type": "boolean",
             "description": "With true, stdout also gets a prefix, and goes into reports and the archive. With false, "
-            "the daemon does not read it, as for binary output. A `logs` section makes true the default.",
+            "the daemon does not read stdout, as for binary output. A `logs` section makes true the default.",
         },
         default=False,
         field="capture_stdout",
@@ -450,7 +455,7 @@ _RUNS: Final = (
             ),
             backoffMultiplier=_number("Each delay is this many times the last. By default, 2.", 2, exclusiveMinimum=0),
             jitter=_number("Shorten each delay at random by up to this fraction.", 0.2, minimum=0, maximum=1),
-            exceptExitCodes=_exit_codes("A failure with one of these exit codes is permanent at once.", [2]),
+            exceptExitCodes=_exit_codes("A failure with one of these exit codes is not retried.", [2]),
         ),
     ),
     JobKey(
@@ -464,7 +469,8 @@ _RUNS: Final = (
         "onPaused",
         InId.NEVER,
         _unset_choice(
-            "With `repair`, the times that a pause skips are to repair after it. Needs `run-all`, and is its default.",
+            "With `repair`, the occurrences that a pause skips are listed as to repair when the pause ends. "
+            "`repair` needs `onMissed: run-all`, and is then the default.",
             ["skip", "repair"],
         ),
         default="skip",

@@ -41,8 +41,8 @@ SCHEMA: Final[JsonSchema] = {
     "type": "object",
     "additionalProperties": False,
     "properties": {
-        "service": _text("Run `command` in this Compose service. Without one, start its container.", "app"),
-        "container": _text("Run `command` in the container of this name. Without one, start it.", "shop-app-1"),
+        "service": _text("Run `command` in this Compose service. Without `command`, start its container.", "app"),
+        "container": _text("Run `command` in the container of this name. Without `command`, start it.", "shop-app-1"),
         "image": _text("Run in a new container of this image.", "restic/restic:0.18.0"),
         "command": _texts("The program and its arguments. A string runs in /bin/sh.", "date", "-u", or_text=True),
         "user": _text("The user in the container, as `USER[:GROUP]`.", "www-data"),
