@@ -41,6 +41,10 @@ from cronstable_daemon.cli.registry import COMMANDS, Task
 
 DOCS = Path(__file__).parent
 KEYS = re.compile(r"(<!-- keys: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
+JOB_KEYS = re.compile(r"(<!-- job keys: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
+"""Shows one group of a job's keys, in the order of their names. Each key must be in exactly one group."""
+JOB_KEY_INDEX = re.compile(r"(<!-- index of the job keys -->\n).*?(<!-- end -->)", re.DOTALL)
+JOB_PREFIX = "jobs[]."
 METRICS = re.compile(r"(<!-- metrics of the (node|jobs) -->\n).*?(<!-- end -->)", re.DOTALL)
 COMMAND_LIST = re.compile(r"(<!-- commands -->\n).*?(<!-- end -->)", re.DOTALL)
 NODE_OPTIONS = {"--url", "--socket", "--config", "--token-file"}
@@ -110,6 +114,11 @@ class Row(NamedTuple):
     def __str__(self) -> str:
         about = self.about.replace("|", r"\|")
         return f"| `{self.key}` | {self.kind} | {self.default} | {about} |"
+
+    @property
+    def first_name(self) -> str:
+        """The first name in the key's path, such as ``web`` in ``web.authTokens[].scopes``."""
+        return re.split(r"[.\[`]", self.key)[0]
 
 
 def list_keys(schema: Mapping[str, Any]) -> Iterator[Row]:
@@ -215,18 +224,50 @@ def _format_value(value: object) -> str:
 
 def render_page(page: str, schema: Mapping[str, Any]) -> str:
     """Return the page with its marked blocks regenerated."""
-    key_rows = list(merge_equal_keys(list(merge_store_keys(list(list_keys(schema))))))
-
-    def render_keys(match: re.Match[str]) -> str:
-        sections = match[2].replace("[]", "").split()
-        lines = "".join(f"{row}\n" for row in key_rows if re.split(r"[.\[`]", row.key)[0] in sections)
-        return f"{match[1]}| Key | Type | Default | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
-
+    if KEYS.search(page):
+        page = _render_keys(page, schema)
     page = MAJORITY.sub(_render_majority, METRICS.sub(_render_metrics, page))
     page = COMMAND_LIST.sub(_render_commands, ROUTES.sub(_render_routes, REASONS.sub(_render_reasons, page)))
     page = ALIASES.sub(_render_aliases, NAMES.sub(_render_names, page))
     page = OTHER_NAMES.sub(_render_other_names, HOOK.sub(_render_hook, page))
-    return FILE.sub(_render_code, KEYS.sub(render_keys, page))
+    return FILE.sub(_render_code, page)
+
+
+def _render_keys(page: str, schema: Mapping[str, Any]) -> str:
+    """Return the page of the configuration with its tables of keys regenerated."""
+    rows = list(merge_store_keys(list(list_keys(schema))))
+    section_rows = [row for row in rows if not row.key.startswith(JOB_PREFIX)]
+    job_rows = [row._replace(key=row.key.removeprefix(JOB_PREFIX)) for row in rows if row.key.startswith(JOB_PREFIX)]
+    page = _fill_key_tables(page, KEYS, section_rows)
+    page = _fill_key_tables(page, JOB_KEYS, job_rows)
+    return JOB_KEY_INDEX.sub(_render_job_key_index, page)
+
+
+def _fill_key_tables(page: str, marker: re.Pattern[str], rows: Sequence[Row]) -> str:
+    """Put each row into the table whose marker names its key. Raise ValueError unless exactly one marker does."""
+    listed = Counter(name for match in marker.finditer(page) for name in match[2].split())
+    known = Counter({row.first_name for row in rows})
+    if missing := known - listed:
+        raise ValueError(f"add these keys to a table's marker in reference/configuration.md: {', '.join(missing)}")
+    if extra := listed - known:
+        raise ValueError(f"reference/configuration.md lists unknown or repeated keys: {', '.join(extra)}")
+
+    def render_table(match: re.Match[str]) -> str:
+        chosen = [row for name in match[2].split() for row in rows if row.first_name == name]
+        lines = "".join(f"{row}\n" for row in merge_equal_keys(chosen))
+        return f"{match[1]}| Key | Type | Default | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
+
+    return marker.sub(render_table, page)
+
+
+def _render_job_key_index(match: re.Match[str]) -> str:
+    lines = ["| Group | Keys |\n|---|---|\n"]
+    for group in JOB_KEYS.finditer(match.string):
+        heading = re.findall(r"(?m)^#+ (.+)", match.string[: group.start()])[-1]
+        anchor = re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+        keys = ", ".join(f"`{name}`" for name in group[2].split())
+        lines.append(f"| [{heading}](#{anchor}) | {keys} |\n")
+    return match[1] + "".join(lines) + match[2]
 
 
 def _render_names(match: re.Match[str]) -> str:
@@ -512,4 +553,7 @@ def _format_majority_row(nodes: int) -> str:
 if __name__ == "__main__":
     composed = compose_schema(load_plugins(os.environ))
     for page in sorted([*DOCS.rglob("*.md"), *DOCS.parent.glob("plugins/*/DESIGN.md")]):
-        page.write_text(render_page(page.read_text(encoding="utf-8"), composed), encoding="utf-8")
+        old = page.read_text(encoding="utf-8")
+        new = render_page(old, composed)
+        if new != old:
+            page.write_text(new, encoding="utf-8")
