@@ -146,7 +146,7 @@ def test_the_guard_tls_a_pipeline_and_the_end_of_a_node(lab):
 
     write_certificate(site)
     recipe = re.search(r"```yaml\n(.*?)```", (REPO / "docs/recipes/morning-audit.md").read_text(), re.DOTALL)[1]
-    site.write("audit.yaml", re.sub(r".*CRONSTABLE_URL.*\n", "", recipe))
+    site.write("audit.yaml", recipe)
     site.type_in(f"{COMMIT}; echo key >~/vault-password", folder="~/site")
     site.type_in(*PAGE["Upgrade the system"])
     c.shut_down()
