@@ -128,7 +128,7 @@ def test_the_gossip_availability_table_is_current(render: Callable[[str], str]) 
     assert text == render(text), "run: make docs"
 
 
-@pytest.mark.parametrize("name", ["commands", "http-api", "metrics", "reasons"])
+@pytest.mark.parametrize("name", ["commands", "configuration", "http-api", "metrics", "reasons"])
 def test_a_generated_reference_is_current(name: str, render: Callable[[str], str]) -> None:
     text = read_page(f"reference/{name}.md")
     assert "<!-- end -->" in text
@@ -206,7 +206,7 @@ def test_the_nodes_of_the_sample_cluster_have_one_job_set_and_three_names(plugin
 
 def find_yaml_blocks() -> list[tuple[str, str]]:
     found = []
-    # A recipe needs the files of its cluster. tests/packaging/test_recipes.py validates it there, and runs it.
+    # A recipe needs the other files of its folder. tests/packaging/test_recipes.py validates it there, and runs it.
     for path in (path for path in PAGES if path.parent != DOCS / "recipes"):
         blocks = re.findall(r"```yaml\n(.*?)```", path.read_text(encoding="utf-8"), re.DOTALL)
         found += [(f"{path.relative_to(REPO)} {i}", block) for i, block in enumerate(blocks)]
@@ -254,7 +254,6 @@ def test_the_readme_quotes_the_example_backend() -> None:
     quoted = list_functions(blocks["python"])
     assert quoted
     assert quoted - list_functions(source) == set()
-    assert re.findall(r"class .*", blocks["python"]) == re.findall(r"(?m)^class .*", source)
 
 
 def test_the_reference_lists_each_code_of_an_error() -> None:

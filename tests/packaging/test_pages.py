@@ -27,7 +27,7 @@ MARKED_VERSION = f"{__version__}+new"
 """The version that an upgrade installs. pip would skip a wheel that has the same number as the last release."""
 
 TESTED = {
-    "README.md": {"Install", "Run", "Use"},
+    "README.md": {"Install", "Run a cluster", "Use"},
     "packages.md": {*SOURCES, "Python", "Building packages", "Checking the installation"},
     "one-machine.md": {"Install", "Configure"},  # the second in test_image.py
     "from-cron.md": {"Import", "Switch", "Go back"},  # test_from_cron.py
@@ -107,8 +107,8 @@ def wait_until_a_run_is_stored(port):
 
 def check_failover(shell, ports):
     """Follow the README from an unrelated folder: start two nodes, kill the leader, and use the survivor."""
-    blocks = [re.sub(r"808([01])", lambda m: str(ports[int(m[1])]), text) for text in README["Run"] + README["Use"]]
-    start, kill, use, stop = blocks
+    blocks = README["Run a cluster"] + README["Use"]
+    start, kill, use, stop = (re.sub(r"808([01])", lambda m: str(ports[int(m[1])]), text) for text in blocks)
     installed = len(shell.output)
     shell.run("mkdir ~/elsewhere && cd ~/elsewhere", start)
     shell.wait_for("tick on a")
@@ -132,6 +132,18 @@ def test_the_readme_cluster_survives_a_kill(shell, free_ports):
     """This is the real failover of ``make test``."""
     shell.run(f"PATH='{os.path.dirname(sys.executable)}':$PATH")
     check_failover(shell, free_ports(2))
+
+
+@pytest.mark.integration
+def test_the_first_job_succeeds_and_then_fails(shell):
+    blocks = read_blocks("docs/first-job.md")
+    shell.run(f"PATH='{os.path.dirname(sys.executable)}':$PATH", *blocks["Write the job"])
+    good = shell.run("cronstable try disk -c ~/jobs --yes")
+    assert "\nFilesystem " in good
+    assert "disk: ok in " in good
+    bad = shell.run(*blocks["Make it fail"], "! cronstable try disk -c ~/jobs --yes")
+    assert "[disk stderr] df: /nowhere: No such file or directory" in bad
+    assert "disk: failed in " in bad
 
 
 def follow_the_first_commands(shell, checkout, port):
