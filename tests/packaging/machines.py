@@ -12,7 +12,6 @@ import sys
 from contextlib import closing
 from http.client import HTTPConnection
 
-from tests.integration.daemon import wait_until
 from tests.packaging.pages import REPO, read_blocks
 
 NODES = ("node-a", "node-b", "node-c")
@@ -83,11 +82,11 @@ class Reader:
             path.write_text(self._relocate(path.read_text(), "node-a"))
         self._shell.run("cd", f"export CRONSTABLE_TOKEN_FILE={folder}/secrets/token")
 
-    def install(self, node, *, may_use_pip=True):
+    def install(self, node):
         """Follow "Install". Only ``make test-install`` runs pip, for node-a. Other nodes use the checkout's program."""
         self._shell.run(f"mkdir -p ~/{node}/{{etc/default,usr/local/bin,opt/cronstable/bin}}", f"cd {REPO}")
         (self._home / node / "etc/default/cronstable").touch()
-        if may_use_pip and node == "node-a" and os.environ.get("CRONSTABLE_INSTALL_TESTS"):
+        if node == "node-a" and os.environ.get("CRONSTABLE_INSTALL_TESTS"):
             self.follow("Install", on=node)
         else:
             self._shell.run(f"ln -s {os.path.dirname(sys.executable)}/cronstable ~/{node}/opt/cronstable/bin/")
@@ -97,22 +96,9 @@ class Reader:
         self._shell.run("cd")
 
     def get(self, node, path):
-        return self._request("GET", node, path)
-
-    def wait_until_rerun_is_accepted(self, node, job):
-        """A new cluster refuses each rerun during its first seconds. A reader does not type that fast."""
-
-        def is_accepted():
-            plan = self._request("POST", node, f"/jobs/{job}/rerun", json.dumps({"dryRun": True, "force": True}))
-            return "occurrences" in plan and "refusal" not in plan
-
-        wait_until(is_accepted, 60, "the cluster to accept a rerun")
-
-    def _request(self, method, node, path, body=None):
         token = (self._home / self._folder / "secrets/token").read_text().strip()
-        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
         with closing(HTTPConnection("127.0.0.1", self._ports[node], timeout=60)) as connection:
-            connection.request(method, path, body, headers)
+            connection.request("GET", path, headers={"Authorization": f"Bearer {token}"})
             return json.load(connection.getresponse())
 
     def find_leader(self, nodes=NODES):
