@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cronstable import __version__
+from cronstable.builtin.notify import EVENTS
 from tests.conftest import LAST_RELEASE, RELEASES
 from tests.hosts.clusters import set_up_postgres, wait_for_leader, wait_until_whole
 from tests.hosts.lab import PATIENCE, RECORDS, make_job, sh
@@ -149,7 +150,8 @@ def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
     site.type_in("echo '    cronstable_wheels: wheels' >> ~/site/inventory.yml")
     site.requests.clear()
     # Only the new version knows this event.
-    site.type_in(f"echo '    - new_event' >>{FOLDER}/common.yaml")
+    events = ", ".join([*EVENTS, "new_event"])
+    site.type_in(f"echo '  events: [{events}]' >>{FOLDER}/common.yaml")
     before = site.describe_nodes()
     plan = site.deploy("--check --limit node-b")
     assert f"NOT CONFIRMED (node-b): The code changes from {LAST_RELEASE} (installed by hand) to {NEW_VERSION}" in plan
