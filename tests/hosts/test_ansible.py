@@ -148,6 +148,7 @@ def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
     site.type_in("python3.15 -m venv ~/env; pip install --quiet ansible-core")
     site.type_in(*REFERENCE["Nodes without a network"])
     site.type_in("echo '    cronstable_wheels: wheels' >> ~/site/inventory.yml")
+    site.type_in("echo '    cronstable_guard: true' >> ~/site/inventory.yml")  # New code then needs a confirmation.
     site.requests.clear()
     # Only the new version knows this event.
     events = ", ".join([*EVENTS, "new_event"])
