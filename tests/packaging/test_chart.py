@@ -249,7 +249,8 @@ def test_replicas_elect_reload_and_fail_over_with_what_the_chart_installed(token
     config = mount_volumes(before, tmp_path)
     shell.run(f"PATH='{os.path.dirname(sys.executable)}':$PATH")
     for i, port in enumerate(free_ports(2)):
-        shell.run(f"POD_NAME=pod-{i} PORT={port} cronstable -c {config} & POD{i}=$!")
+        # The daemon's messages would otherwise land in the JSON that kubectl prints.
+        shell.run(f"POD_NAME=pod-{i} PORT={port} cronstable -c {config} 2>pod-{i}.log & POD{i}=$!")
         shell.run(f"export CRONSTABLE_URL=http://127.0.0.1:{port}", "cronstable health --wait 60")
 
     assert "--token-file" in shell.run("! cronstable list")
