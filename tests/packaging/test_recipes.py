@@ -254,7 +254,9 @@ def test_the_audit_reports_a_failed_night_until_it_is_repaired(open_recipe, shel
     shell.run("cronstable run morning-audit --wait -c ~/jobs")
     wait_until(lambda: chat.subjects == ["1 to repair"], 60, "the list")
     assert f"cronstable rerun export --scheduled-at {recipe.night_before[:-1]}+00:00 -c " in chat.texts[0]
-    assert f"cronstable rerun --to-repair -c {tmp_path}/jobs " in chat.texts[0].splitlines()[-2]
+    # A message cuts the middle out of a long line, and the length of tmp_path varies.
+    last_command = chat.texts[0].splitlines()[-2]
+    assert re.fullmatch(r" +cronstable rerun --to-repair -c /.*/jobs/cronstable\.token", last_command)
 
     (tmp_path / "broken-export").unlink()
     recipe.follow("Repair a failed night")
