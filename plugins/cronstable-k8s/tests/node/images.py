@@ -15,6 +15,8 @@ from pathlib import Path
 USER = 10001
 LIBRARIES = str(next(Path("/usr/lib").glob("*-linux-gnu/libc.so.6")).parent)
 ZONES = "/usr/share/zoneinfo"
+BASE_PREFIX = str(Path(sys.base_prefix).resolve())
+"""The interpreter's real folder. With pyenv, ``sys.base_prefix`` can be a link."""
 PYTHON_PATH = [path for path in sys.path[1:] if Path(path).is_dir()]
 CRONSTABLE = {
     "Entrypoint": ["cronstable"],
@@ -26,13 +28,13 @@ CRONSTABLE = {
         "STATE_DIRECTORY=/var/lib/cronstable",
         "CRONSTABLE_KEEP_GOING=1",
         "PYTHONPATH=" + ":".join(f"/host{path}" for path in PYTHON_PATH),
-        f"LD_LIBRARY_PATH=/host{sys.base_prefix}/lib",
+        f"LD_LIBRARY_PATH=/host{BASE_PREFIX}/lib",
     ],
 }
 
 
 def list_mounts():
-    prefixes = (sys.prefix, sys.base_prefix)
+    prefixes = (sys.prefix, BASE_PREFIX)
     paths = {*prefixes, LIBRARIES, ZONES, *(path for path in PYTHON_PATH if not path.startswith(prefixes))}
     bind = {"type": "bind", "options": ["bind", "ro"]}
     return [{"source": path, "destination": f"/host{path}", **bind} for path in sorted(paths)]
