@@ -255,8 +255,10 @@ def test_the_audit_reports_a_failed_night_until_it_is_repaired(open_recipe, shel
     wait_until(lambda: chat.subjects == ["1 to repair"], 60, "the list")
     assert f"cronstable rerun export --scheduled-at {recipe.night_before[:-1]}+00:00 -c " in chat.texts[0]
     # A message cuts the middle out of a long line, and the length of tmp_path varies.
-    last_command = chat.texts[0].splitlines()[-2]
-    assert re.fullmatch(r" +cronstable rerun --to-repair -c /.*/jobs/cronstable\.token", last_command)
+    last_command = chat.texts[0].splitlines()[-2].strip()
+    pattern = ".+".join(map(re.escape, last_command.split(" [...] ")))
+    folder = tmp_path / "jobs"
+    assert re.fullmatch(pattern, f"cronstable rerun --to-repair -c {folder} --token-file {folder}/cronstable.token")
 
     (tmp_path / "broken-export").unlink()
     recipe.follow("Repair a failed night")
