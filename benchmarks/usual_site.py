@@ -14,7 +14,7 @@ from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
 from audit import wait_until_loaded
-from harness import Case, MeasurementFailed, find_free_ports, run_daemon, sleep_until
+from harness import Case, MeasurementFailed, find_free_ports, run_daemon, sleep_until, wait_for
 from setups import Server, Setup
 from support import read_rss_mib
 
@@ -33,6 +33,8 @@ ROWS = 1000
 MINUTES = 5
 """The time between two checkpoints of PostgreSQL, by default."""
 DAY = 86_400
+QUIET_BYTES = 100_000
+"""Idle nodes read much less in a second. One job's history is several times as large."""
 _FILL = """
 INSERT INTO cronstable_records SELECT 'default', ('runs/job-' || job)::bytea, nextval('cronstable_numbers'),
     json_build_object('schemaVersion', 'v1', 'data', json_build_object(
@@ -51,6 +53,12 @@ def count_sent(server: Any) -> int:
     """Return the bytes that PostgreSQL has sent on its present connections, from the kernel's counters."""
     command = ["ss", "--tcp", "--info", "--numeric", f"sport = :{server.port}"]
     return sum(map(int, re.findall(r"bytes_sent:(\d+)", subprocess.check_output(command, text=True))))
+
+
+def _is_quiet(server: Any) -> bool:
+    before = count_sent(server)
+    time.sleep(1)
+    return count_sent(server) - before < QUIET_BYTES
 
 
 @contextmanager
@@ -77,6 +85,8 @@ def run_site(case: Case) -> Iterator[Setup]:
             cluster = {**store, "nodeName": f"n{number}"}
             nodes.append(stack.enter_context(run_daemon(case, lines, web, cluster=cluster, state=store)))
             wait_until_loaded(nodes[-1], case.timeout)
+        # The nodes search a history that they have not written for its longest runs. A site pays for that only once.
+        wait_for(lambda: _is_quiet(server), "end of the first search of the history", case.timeout)
         yield Setup(sorted(nodes, key=lambda node: not node.read_cluster().get("is_leader")), server)
 
 
