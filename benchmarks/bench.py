@@ -140,7 +140,7 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
     if name == "runs":
         return Scenario(reading.COLUMNS, reading.measure_runs, reading.ROWS, unit="Rows")
     if name == "sustained":
-        return Scenario(sustained.COLUMNS, partial(sustained.measure, seconds=options.seconds), (300, 500, 700))
+        return Scenario(sustained.COLUMNS, partial(sustained.measure, seconds=options.seconds), (300, 400, 500))
     if name == "audit":
         return Scenario(audit.COLUMNS, audit.measure, (200, 2000))
     if name == "repair":

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness import Case, MeasurementFailed, create_directory, describe_exit, write_config
 
-COLUMNS = ("Time (s)", "CPU (s)", "Peak memory (MiB)")
+COLUMNS = ("Time (s)", "CPU (s)")
 CALENDARS = {
     "dates": {"dates": [str(date.today() + timedelta(days=7 * week)) for week in range(500)]},
     "holidays": {"holidays": {"country": "DE", "subdivision": "BY"}},
@@ -31,7 +31,7 @@ def measure_calendars(case: Case) -> tuple[float, ...]:
         config, ratios = directory / "jobs.yaml", []
         (directory / "freeze.ics").write_text(_format_events())
         write_config(config, {}, [], case.jobs)
-        _, plain, _ = _validate(case, config)
+        _, plain = _validate(case, config)
         for calendar in CALENDARS.values():
             write_config(config, {"calendars": {"shared": calendar}}, [], case.jobs)
             config.write_text(config.read_text().replace("    schedule:", "    except: [shared]\n    schedule:"))
@@ -49,7 +49,7 @@ def _format_events() -> str:
     return "\r\n".join(["BEGIN:VCALENDAR", "VERSION:2.0", *events, "END:VCALENDAR", ""])
 
 
-def _validate(case: Case, config: Path) -> tuple[float, float, float]:
+def _validate(case: Case, config: Path) -> tuple[float, float]:
     command, log, started = [case.program, "-v", "-c", str(config)], config.with_name("log"), time.monotonic()
     with log.open("wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
         timer = threading.Timer(case.timeout, process.kill)
@@ -63,4 +63,4 @@ def _validate(case: Case, config: Path) -> tuple[float, float, float]:
         raise MeasurementFailed(f"no result within {case.timeout:g} s")
     if status:
         raise MeasurementFailed(describe_exit(os.waitstatus_to_exitcode(status), log))
-    return elapsed, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024
+    return elapsed, usage.ru_utime + usage.ru_stime
