@@ -17,6 +17,8 @@ from cronstable_daemon.engine.state.rules.records import encode, encode_run
 
 COLUMNS = ("Command (s)", "CPU of the node (s)", "For each night (ms)")
 NIGHTS = (10, 150, 600)
+SECONDS_PER_NIGHT = 1
+"""The time that is allowed for each night. The command waits for one rerun before it starts the next."""
 
 
 async def store_failures(config: str, times: range) -> None:
@@ -47,8 +49,9 @@ def measure(case: Case) -> tuple[float, ...]:
 def time_repair(case: Case, node: Daemon) -> tuple[float, ...]:
     """Run the command, and check that it has repaired each night."""
     command = [case.program, "rerun", "--to-repair", "--url", f"http://127.0.0.1:{node.port}"]
+    timeout = case.timeout + SECONDS_PER_NIGHT * case.jobs
     began, cpu_before = time.monotonic(), node.read_cpu_seconds()
-    done = subprocess.run(command, input="", capture_output=True, text=True, timeout=case.timeout, check=False)
+    done = subprocess.run(command, input="", capture_output=True, text=True, timeout=timeout, check=False)
     cpu = node.read_cpu_seconds() - cpu_before
     if done.returncode or f"[{case.jobs:,}/{case.jobs:,}]" not in done.stdout:
         raise MeasurementFailed(f"not all nights were repaired: {(done.stdout + done.stderr)[-200:]}")
