@@ -151,7 +151,7 @@ coverage: $(READY) ## write the branch coverage of the unit tests and scenarios 
 mutants: $(READY) ## plant each fault of tests/mutants and name the test that catches it; select with MUTANTS="retry-*"
 	set -f; $(BIN)/python -m tests.mutants $(MUTANTS)
 
-bench: $(READY) ## print the figures of the docs (40 minutes); select with BENCH_ARGS="idle --jobs 1000"
+bench: $(READY) ## print the figures of the docs (an hour); select with BENCH_ARGS="idle --jobs 1000"
 	@PATH="$$PATH:$(KUBERNETES)/bin" $(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
 
 compare: $(READY) ## measure bursts, the start and an aged site in turns with COMMIT=...; fails on a ratio above 1.2
