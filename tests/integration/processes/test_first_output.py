@@ -76,11 +76,14 @@ async def test_a_late_flood_on_one_stream_does_not_block_the_other(run, sink):
 
 
 @pytest.mark.parametrize("streams", [("stdout", "stderr"), ("stderr", "stdout")])
-@pytest.mark.parametrize("ending", ["exit", "read _ < {gate}"])
+@pytest.mark.parametrize("ending", ["exit", "read _ < {last_gate}"])
 async def test_the_first_lines_of_both_streams_keep_their_order(run, sink, tmp_path, gate, streams, ending):
     done = tmp_path / "done"
+    # The first gate may still be open when the command gets to its end. Closing it would then let the command pass.
+    os.mkfifo(last_gate := tmp_path / "last-gate")
+    ending = ending.format(last_gate=last_gate)
     first, second = (f"/dev/{stream}" for stream in streams)
-    command = f"read _ < {gate}; echo 1 > {first}; echo 2 > {second}; touch {done}; {ending.format(gate=gate)}"
+    command = f"read _ < {gate}; echo 1 > {first}; echo 2 > {second}; touch {done}; {ending}"
 
     async def let_it_print():
         await anyio.wait_all_tasks_blocked()
@@ -89,7 +92,7 @@ async def test_the_first_lines_of_both_streams_keep_their_order(run, sink, tmp_p
             time.sleep(0.001)  # noqa: ASYNC251 - both lines must arrive while the event loop is busy
         if ending != "exit":
             await anyio.wait_all_tasks_blocked()
-            gate.write_text("\n")
+            last_gate.write_text("\n")
 
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(let_it_print)
